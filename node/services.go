@@ -20,6 +20,7 @@ import (
 
 // Services are the components of a host that execute statements, whichever protocol carries them.
 type Services struct {
+	Config  query.Config // of the Engine, with its defaults
 	Cluster Cluster
 	Memory  *memory.Budget // of all statements
 	Router  *route.Router
@@ -46,7 +47,7 @@ func (s *Services) Handlers() rpc.Handlers {
 func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 	c := config.WithDefaults()
 	statements := memory.NewGate(c.Memory / 2)
-	s := &Services{Cluster: cluster, Memory: memory.New(c.Memory, c.MaxWait), Router: route.New(cluster, c.Zone, c.Boot)}
+	s := &Services{Config: c, Cluster: cluster, Memory: memory.New(c.Memory, c.MaxWait), Router: route.New(cluster, c.Zone, c.Boot)}
 	s.Access = access.New(cluster, s.Router, c.MaxWait, n.log)
 	s.Writer = ingest.New(ingest.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: n.senders,

@@ -1,4 +1,4 @@
-package query_test
+package query
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -31,8 +30,8 @@ var queryParts = []string{
 // TestClauseCombinations runs random combinations of functions, sources and clauses.
 func TestClauseCombinations(t *testing.T) {
 	t.Parallel()
-	e := startGateway(t)
-	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
 	queries := len(sample.Of(t, 0, 10_000))
 	valid := 0
 	for range queries {
@@ -41,7 +40,7 @@ func TestClauseCombinations(t *testing.T) {
 			choices := strings.Split(part, "|")
 			words = append(words, choices[rand.IntN(len(choices))])
 		}
-		if query.CheckRunsSafely(t, e, strings.Join(words, " ")) {
+		if checkRunsSafely(t, e, strings.Join(words, " ")) {
 			valid++
 		}
 	}

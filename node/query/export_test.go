@@ -38,18 +38,3 @@ func (p TaskPair) CheckCharged(t *testing.T, task func(context.Context, *Task) e
 	}
 	return err
 }
-
-var (
-	CheckRunsSafely = checkRunsSafely
-	CreateSensors   = createSensors
-	FillRandomly    = fillRandomly
-	MustRun         = run
-	Numbered        = numbered
-	PagedQueries    = pagedQueries
-	Shrink          = shrink
-	Start           = start
-	WithCluster     = withCluster
-)
-
-// Config returns the configuration, which a test may change between statements.
-func (e *Engine) Config() *Config { return &e.config }

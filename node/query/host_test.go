@@ -3,6 +3,7 @@ package query_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,7 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -25,7 +30,8 @@ type host struct {
 	*testhost.Cluster
 	engine *query.Engine // the host's own
 	// gateway is a further coordinator. It forwards to the odd vgroups as if another host led them.
-	gateway *query.Engine
+	gateway  *query.Engine
+	gateways uint64 // how many were created
 }
 
 // evenReplicas hides the replicas of the odd vgroups.
@@ -45,8 +51,31 @@ func startHost(t *testing.T, config ...string) *host {
 	t.Helper()
 	c := testhost.Start(t, append([]string{"timezone UTC"}, config...)...)
 	c.Exec(createDatabase)
-	s := c.Services(0)
-	return &host{Cluster: c, engine: s.Engine, gateway: query.WithCluster(s.Engine, evenReplicas{s.Cluster})}
+	h := &host{Cluster: c, engine: c.Services(0).Engine}
+	h.gateway = h.newGateway(route.MaxPageBytes)
+	return h
+}
+
+// newGateway returns a gateway that reads pages of the given size. It has the host's configuration,
+// and services of its own. Its table of senders knows no other host.
+func (h *host) newGateway(pageBytes int) *query.Engine {
+	h.gateways++
+	c := h.Services(0).Config
+	c.Boot += 100 * h.gateways // statement ids must not repeat
+	c.PageBytes = pageBytes
+
+	cluster, log := evenReplicas{h.Services(0).Cluster}, slog.New(slog.DiscardHandler)
+	s := query.Services{
+		Router:     route.New(cluster, c.Zone, c.Boot),
+		Senders:    senders.New(senders.Config{View: cluster.View, Hosts: func() (id.Host, map[id.Host]id.UUID) { return 0, nil }}),
+		Memory:     memory.New(c.Memory, c.MaxWait),
+		Statements: memory.NewGate(c.Memory / 2),
+	}
+	s.Access = access.New(cluster, s.Router, c.MaxWait, log)
+	s.Writer = ingest.New(ingest.Config{
+		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
+	})
+	return query.New(c, cluster, s, log)
 }
 
 // startGateway returns the gateway of a new host with the super table st (v, s), whose empty
@@ -60,10 +89,33 @@ func startGateway(t *testing.T) *query.Engine {
 }
 
 var (
-	run   = query.MustRun
-	start = query.Start
+	start = time.Now().Add(-time.Hour).UnixMilli()
 	root  = access.Session{User: "root", Database: "d"}
 )
+
+// run runs a statement that must succeed, and returns its rows as lines of SQL literals.
+func run(t testing.TB, e *query.Engine, statement string) (lines []string) {
+	t.Helper()
+	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d", Zone: time.UTC}, []byte(statement))
+	if err != nil {
+		t.Fatalf("%s: %v", statement, err)
+	}
+	defer r.Close()
+
+	cells := make([]string, len(r.Columns))
+	for more := true; more && err == nil; more, err = r.Next(t.Context()) {
+		for i := range r.Rows {
+			for c := range r.Columns {
+				cells[c] = r.Columns[c].Value(i).SQL()
+			}
+			lines = append(lines, strings.Join(cells, " "))
+		}
+	}
+	if err != nil {
+		t.Fatalf("%s: %v", statement, err)
+	}
+	return lines
+}
 
 // answer returns all rows of a statement in one line, or the number of affected rows.
 func answer(ctx context.Context, e *query.Engine, s access.Session, statement string) (string, error) {
@@ -166,7 +218,7 @@ func TestScripts(t *testing.T) {
 		t.Fatal("no scripts in testdata", err)
 	}
 	h := startHost(t, "dropGrace 0")
-	h.gateway.Config().PageBytes = 1 // a page for each row
+	h.gateway = h.newGateway(1) // a page for each row
 	for _, file := range files {
 		for _, section := range strings.Split("\n"+readFile(t, file), "\n== ")[1:] {
 			name, script, _ := strings.Cut(section, "\n")

@@ -29,9 +29,9 @@ func (h *host) patternScript(t *testing.T, script string) {
 
 // newFleet creates databases whose tables have equal names, IDs and timestamps, but different schemas. It
 // returns a subquery with the rows of a table in all of them.
-func newFleet(t *testing.T, random *rand.Rand) (e *query.Engine, unionOf func(table string) string) {
-	h := startHost(t)
-	e = h.gateway
+func newFleet(t *testing.T, random *rand.Rand) (h *host, unionOf func(table string) string) {
+	h = startHost(t)
+	e := h.gateway
 	sites := []struct {
 		name, definition, alter string
 		vgroups                 int
@@ -69,7 +69,7 @@ func newFleet(t *testing.T, random *rand.Rand) (e *query.Engine, unionOf func(ta
 	}
 	h.create(t, "ship_empty", 2, "ms")
 	h.create(t, "shore", 1, "ms", "CREATE STABLE $.st (ts TIMESTAMP, v INT) TAGS (hall INT)", "INSERT INTO $.p1 USING $.st TAGS (1) VALUES (NOW, 1)")
-	return e, func(table string) string {
+	return h, func(table string) string {
 		var branches []string
 		for _, site := range sites {
 			branches = append(branches, site.lacks.Replace(fmt.Sprintf("SELECT ts, v, s, x, hall, maker, tbname, '%s' dbname FROM %[1]s.%s", site.name, table)))
@@ -124,17 +124,17 @@ var patternQueries = []string{
 func TestPatternEqualsUnionAll(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
-	e, unionOf := newFleet(t, rand.New(rand.NewPCG(seed, 0)))
-	wholePages := e.Config().PageBytes
+	h, unionOf := newFleet(t, rand.New(rand.NewPCG(seed, 0)))
+	gateways := map[string]*query.Engine{"small": h.newGateway(200), "whole": h.gateway}
 	for _, table := range []string{"st", "p1"} {
 		for _, text := range patternQueries {
 			from := func(source string) string {
 				return strings.NewReplacer("#", source, "@1", fmt.Sprint(start+40), "@2", fmt.Sprint(start+150)).Replace(text)
 			}
-			want := run(t, e, from(unionOf(table)))
-			for _, e.Config().PageBytes = range []int{200, wholePages} {
+			want := run(t, h.gateway, from(unionOf(table)))
+			for pages, e := range gateways {
 				if got := run(t, e, from("`ship_*`."+table)); !slices.Equal(got, want) {
-					t.Errorf("seed %d, table %s, pages of %d bytes: %s:\n got %q\nwant %q", seed, table, e.Config().PageBytes, text, got, want)
+					t.Errorf("seed %d, table %s, %s pages: %s:\n got %q\nwant %q", seed, table, pages, text, got, want)
 				}
 			}
 		}
@@ -273,7 +273,7 @@ func fillShips(t *testing.T, h *host) (rowsEach int) {
 			run(t, h.gateway, fmt.Sprintf("INSERT INTO %s.p1 SELECT ts + %da, flow FROM %[1]s.p1", name, 1<<n))
 		}
 	}
-	h.gateway.Config().PageBytes = 64 << 10
+	h.gateway = h.newGateway(64 << 10)
 	return 1 << 11
 }
 

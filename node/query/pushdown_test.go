@@ -1,4 +1,4 @@
-package query_test
+package query
 
 import (
 	"fmt"
@@ -8,15 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // Each subquery has the columns t, k and x. Nothing is pushed past a LIMIT, which gives the expected result.
 func TestPushdownKeepsResult(t *testing.T) {
 	t.Parallel()
-	e := startGateway(t)
-	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 5, 60)
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 5, 60)
 	run(t, e, "CREATE TABLE zeros (ts TIMESTAMP, n INT, f DOUBLE)")
 	run(t, e, fmt.Sprintf("INSERT INTO zeros VALUES (%d, 1, 0.0) (%d, 1, -0.0) (%d, 1, -0.0)", start, start+1, start+2))
 	expand := strings.NewReplacer("@0", fmt.Sprint(start), "@1", fmt.Sprint(start+13), "@2", fmt.Sprint(start+41)).Replace
@@ -76,14 +75,14 @@ func TestPushdownKeepsResult(t *testing.T) {
 func TestResultDoesNotDependOnPages(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
-	e := startGateway(t)
-	query.FillRandomly(t, e, rand.New(rand.NewPCG(seed, 0)), 14, 300)
-	whole := *e.Config()
-	for _, statement := range sample.From(t, query.PagedQueries) {
-		e.Config().PageBytes, e.Config().PageDuration = whole.PageBytes, whole.PageDuration
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(seed, 0)), 14, 300)
+	whole := e.config
+	for _, statement := range sample.From(t, pagedQueries) {
+		e.config.PageBytes, e.config.PageDuration = whole.PageBytes, whole.PageDuration
 		want := run(t, e, statement)
-		for _, c := range []query.Config{{PageBytes: 100, PageDuration: time.Hour}, {PageBytes: 3000, PageDuration: time.Hour}, {PageBytes: whole.PageBytes, PageDuration: 1}} {
-			e.Config().PageBytes, e.Config().PageDuration = c.PageBytes, c.PageDuration
+		for _, c := range []Config{{PageBytes: 100, PageDuration: time.Hour}, {PageBytes: 3000, PageDuration: time.Hour}, {PageBytes: whole.PageBytes, PageDuration: 1}} {
+			e.config.PageBytes, e.config.PageDuration = c.PageBytes, c.PageDuration
 			if got := run(t, e, statement); !slices.Equal(got, want) {
 				t.Errorf("seed %d, pages of %d bytes or %s: %s: got %d rows, which differ from the %d of whole pages", seed, c.PageBytes, c.PageDuration, statement, len(got), len(want))
 			}
@@ -94,8 +93,8 @@ func TestResultDoesNotDependOnPages(t *testing.T) {
 // The leaders send the values of PERCENTILE by group, and not as rows that each have the group's keys.
 func TestPercentileIsGroupedAtLeaders(t *testing.T) {
 	t.Parallel()
-	e := startGateway(t)
-	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 500)
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 500)
 	const statement = "SELECT tbname, PERCENTILE(v, 95) FROM st PARTITION BY tbname"
 	if explained := strings.Join(run(t, e, "EXPLAIN "+statement), "\n"); !strings.Contains(explained, "Merge aggregates") {
 		t.Errorf("got\n%s", explained)
@@ -109,9 +108,9 @@ func TestPercentileIsGroupedAtLeaders(t *testing.T) {
 // Nothing is pushed into a subquery with LIMIT, so it gives the result of reading all rows.
 func TestSeriesPushdownKeepsResult(t *testing.T) {
 	t.Parallel()
-	e := startGateway(t)
-	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 8, 100)
-	e.Config().PageBytes = 200
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 8, 100)
+	e.config.PageBytes = 200
 	check := func(items, clauses string) {
 		for _, from := range []string{"%s WHERE tbname = 'r1'", "%s PARTITION BY tbname", "%s WHERE s > 's0' PARTITION BY site, tbname"} {
 			format := "SELECT " + items + " FROM " + from + " " + clauses

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
@@ -84,7 +83,11 @@ func TestOneAccountLeavesVgroupsAndTables(t *testing.T) {
 	}
 	exhaust("CREATE DATABASE d%d VGROUPS 1", errcode.OutOfVnodes)
 	c.Exec("CREATE DATABASE other VGROUPS 1")
-	columns := " (ts TIMESTAMP" + query.Numbered(50, ", c%d INT") + ")"
+	columns := " (ts TIMESTAMP"
+	for i := range 50 {
+		columns += fmt.Sprintf(", c%d INT", i)
+	}
+	columns += ")"
 	exhaust("CREATE TABLE d0.t%d"+columns, errcode.CatalogFull)
 	c.Exec("CREATE TABLE other.t1000" + columns)
 }

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -53,7 +52,11 @@ func TestStatementsDuringAlters(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
 	h.script(t, "include tanks")
-	for round := range 20 / query.Shrink() {
+	rounds := 20
+	if testing.Short() {
+		rounds = 5
+	}
+	for round := range rounds {
 		var all sync.WaitGroup
 		all.Go(func() {
 			h.script(t, "ALTER STABLE st DROP TAG site => 0\nALTER STABLE st ADD TAG site INT => 0\n"+
@@ -224,5 +227,32 @@ func TestPlanLimits(t *testing.T) {
 	} {
 		check(t, e, root, fmt.Sprintf(c.format, strings.Repeat(c.part, c.most)), "")
 		check(t, e, root, fmt.Sprintf(c.format, strings.Repeat(c.part, c.most+1)), "0x0118 "+c.want)
+	}
+}
+
+// A query of a table with many columns is planned with only those that it names, in any clause.
+func TestQueryNamesFewOfManyColumns(t *testing.T) {
+	t.Parallel()
+	var columns strings.Builder
+	for i := range 100 {
+		fmt.Fprintf(&columns, ", c%d INT", i)
+	}
+	h := startHost(t)
+	h.script(t, "include tanks")
+	h.script(t, "CREATE TABLE many (ts TIMESTAMP"+columns.String()+")")
+	h.script(t, `
+		INSERT INTO many (ts, c1, c50, c99) VALUES (NOW - 3s, 1, 7, 30) (NOW - 2s, 2, 7, 20) (NOW - 1s, 3, 8, 10) => 3
+		SELECT c1 FROM many WHERE c50 = 7 ORDER BY c99 => 2, 1
+		SELECT COUNT(*) FROM many GROUP BY c50 HAVING MAX(c99) > 10 => 2
+		SELECT COUNT(*) FROM many PARTITION BY c50 ORDER BY 1 => 1, 2
+		SELECT COUNT(*) FROM many STATE_WINDOW(c50) => 2, 1
+		SELECT COUNT(*) FROM many EVENT_WINDOW START WITH c1 = 1 END WITH c99 = 20 => 2
+		SELECT COUNT(*) FROM many a JOIN many b ON a.ts = b.ts AND a.c50 > b.c1 + 5 => 1
+		SELECT MAX(x) FROM (SELECT c1 AS x FROM many UNION ALL SELECT c99 FROM many) => 30
+		SELECT SUM(c50) FROM (SELECT * FROM many) => 22
+		SELECT COUNT(c2) FROM many => 0
+		DELETE FROM many WHERE ts < NOW => 3`)
+	if _, err := answer(t.Context(), h.engine, root, "SELECT c999 FROM many"); err == nil || !strings.Contains(err.Error(), "did you mean c99") {
+		t.Errorf("got %v, want a suggestion", err)
 	}
 }

@@ -12,13 +12,15 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
-var expect = ws.Expect
+// These are the limits of one connection.
+const maxResults, maxStatements = 256, 1024
+
+var expect = wstest.Expect
 
 // connect starts a host, and logs in to the database ms. That and the database us have the tables t and st.
 func connect(t *testing.T, config ...string) (wstest.Conn, *testhost.Cluster) {
@@ -42,7 +44,7 @@ func TestResults(t *testing.T) {
 	unread := c.Query(1, allRows).ID
 	id := c.Query(1, allRows).ID
 	first := c.Fetch(id)
-	for range ws.MaxResults - 1 {
+	for range maxResults - 1 {
 		c.Fetch(expect(t, c.Query(1, allRows), "").ID)
 	}
 	expect(t, c.Fetch(unread), "result is nil")
@@ -91,7 +93,7 @@ func TestStatements(t *testing.T) {
 	expect(t, c.Bind(id, many), "too many requests")
 	expect(t, c.Call("stmt2_close", args), "")
 	expect(t, c.Bind(id, many), "stmt2 is nil") // the memory is free again
-	for range ws.MaxStatements {
+	for range maxStatements {
 		expect(t, c.Call("stmt2_init", nil), "")
 	}
 	expect(t, c.Call("stmt2_init", nil), "prepared statements")

@@ -94,14 +94,7 @@ func await(condition func() bool) {
 	}
 }
 
-// expect checks that r is an error that contains message, or a success if message is empty.
-func expect(t *testing.T, r wstest.Response, message string) wstest.Response {
-	t.Helper()
-	if (r.Code == 0) != (message == "") || !strings.Contains(r.Message, message) {
-		t.Fatalf("got %#x %q, want %q", r.Code, r.Message, message)
-	}
-	return r
-}
+var expect = wstest.Expect
 
 func TestLogin(t *testing.T) {
 	h := startServer(t)

@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
+// methodChecksum is the call between hosts for a page of a checksum.
+const methodChecksum = "query.summary"
+
 // FuzzChecksum checks that a page has no more rows than its vgroup, for any start position.
 func FuzzChecksum(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
@@ -17,7 +20,7 @@ func FuzzChecksum(tf *testing.F) {
 	_, e := newService(f, 3)
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		_, _ = e.Handlers()[backup.MethodChecksum](t.Context(), id.UUID{}, 2, body)
+		_, _ = e.Handlers()[methodChecksum](t.Context(), id.UUID{}, 2, body)
 		var r backup.ChecksumRequest
 		if json.Unmarshal(body, &r) != nil {
 			return

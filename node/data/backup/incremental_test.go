@@ -76,7 +76,11 @@ func (s *agedSite) save(base format.PartSummary) format.PartSummary {
 func (s *agedSite) wantCurrent(part format.PartSummary) {
 	s.Helper()
 	err := s.Export(s.Context(), func(ctx context.Context, from *scan.Export) error {
-		want, err := backup.ScanAllDays(ctx, from)
+		all, err := from.Days(ctx, block.Ranges{block.Range{}.OrAllTime()}, func(int) error { return nil })
+		var want []format.Day
+		for _, d := range all {
+			want = append(want, format.Day{Number: d.Number, Rows: d.Rows, Digest: format.Digest(d.Digest[:])})
+		}
 		if !slices.Equal(part.Days, want) {
 			s.Errorf("got days %v, want %v", part.Days, want)
 		}

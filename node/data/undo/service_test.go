@@ -28,6 +28,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+const (
+	methodDeletes = "query.deletes" // the call between hosts for SHOW DELETES and UNDELETE
+	maxDisplaced  = 1000            // the name conflicts that UNDROP STABLE accepts in one vgroup
+)
+
 // testHost wraps the cluster of a real host, so that tests can disturb the calls of package undo.
 type testHost struct {
 	node.Cluster

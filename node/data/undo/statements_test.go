@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
@@ -72,7 +71,7 @@ func TestUndeleteNoticesPurge(t *testing.T) {
 	l.mustRun(t, "DELETE FROM tank")
 	lists := 2 * 2 // the gateway asks each vgroup twice
 	l.onForward = func(_ context.Context, method string) error {
-		if method != undo.MethodDeletes {
+		if method != methodDeletes {
 			return nil
 		}
 		if lists--; lists < 0 {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
-	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -241,7 +240,7 @@ func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
 	l := newGateway(t)
 	children := func(stable string) string {
 		var text strings.Builder
-		for i := range 5 * undo.MaxDisplaced {
+		for i := range 5 * maxDisplaced {
 			fmt.Fprintf(&text, " c%d USING %s TAGS (1)", i, stable)
 		}
 		return fmt.Sprintf("CREATE STABLE %s (ts TIMESTAMP, v INT) TAGS (n INT); CREATE TABLE%s", stable, text.String())

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -118,7 +117,7 @@ func FuzzDeletesRequest(tf *testing.F) {
 	f.Add([]byte(`{"Action":"restore","Table":"pumps","Progress":{"Table":1,"From":-1}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		for _, group := range []id.Group{2, 3} {
-			_, _ = c.Services(0).Undo.Handlers()[undo.MethodDeletes](t.Context(), id.UUID{}, group, body) // it must not panic
+			_, _ = c.Services(0).Undo.Handlers()[methodDeletes](t.Context(), id.UUID{}, group, body) // it must not panic
 		}
 	})
 }

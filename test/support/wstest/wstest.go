@@ -5,6 +5,7 @@ package wstest
 import (
 	"encoding/binary"
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/coder/websocket"
@@ -149,6 +150,15 @@ func (c Conn) Receive() (r Response) {
 	r.Code, r.Message = int(binary.LittleEndian.Uint32(b[34:])), string(b[42:42+n])
 	if b[50+n] == 0 {
 		r.Block = b[55+n:]
+	}
+	return r
+}
+
+// Expect returns r. It fails the test unless r is an error that contains message, or a success if message is empty.
+func Expect(t testing.TB, r Response, message string) Response {
+	t.Helper()
+	if (r.Code == 0) != (message == "") || !strings.Contains(r.Message, message) {
+		t.Fatalf("got %#x %q, want %q", r.Code, r.Message, message)
 	}
 	return r
 }

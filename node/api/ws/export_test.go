@@ -1,5 +1,0 @@
-package ws
-
-const MaxResults, MaxStatements = maxResults, maxStatements
-
-var Expect = expect

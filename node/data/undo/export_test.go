@@ -1,6 +1,0 @@
-package undo
-
-const (
-	MaxDisplaced  = maxDisplaced
-	MethodDeletes = string(methodDeletes)
-)
