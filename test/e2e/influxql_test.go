@@ -16,7 +16,7 @@ import (
 // It also checks the digests of InfluxDB's answers, with which the tests of package influxql compare theirs.
 func TestInfluxQLEqualsInfluxDB(t *testing.T) {
 	t.Parallel()
-	const testdata = "../../node/api/influxql/testdata/"
+	const testdata = "../../node/api/influxql/hosttest/testdata/"
 	reference := influxdb.Start(t, "root", "taosdata")
 	reference.Exec(`CREATE DATABASE d; CREATE RETENTION POLICY "one-year" ON d DURATION INF REPLICATION 1`)
 	reference.Write("d", "", influxdb.Lines())

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-const accessRules = "../../node/access/testdata/rules.txt"
+const accessRules = "../../node/access/hosttest/testdata/rules.txt"
 
 var (
 	handleCall = regexp.MustCompile(`\.Handle\((?:"(/[^"]*)"|(\w+)),`)

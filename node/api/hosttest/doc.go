@@ -1,0 +1,2 @@
+// Package hosttest tests the HTTP endpoints on real hosts. It contains only tests.
+package hosttest

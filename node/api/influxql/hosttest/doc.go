@@ -1,0 +1,2 @@
+// Package hosttest tests InfluxQL queries on real hosts. It contains only tests.
+package hosttest

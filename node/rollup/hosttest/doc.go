@@ -1,0 +1,2 @@
+// Package hosttest tests streams and summaries on real hosts. It contains only tests.
+package hosttest
