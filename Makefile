@@ -127,7 +127,7 @@ CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go'
 # Those of them whose tests -short changes. Fuzz tests only run fewer mutations; see "make fuzz".
 SHORTENED = $$(git grep -lE 'testing\.Short|support/sample"' -- '*_test.go' ':!test' | xargs dirname | sort -ur | sed 's|^|./|')
 # These start first, so that none of them runs alone at the end.
-SLOWEST = ./node ./node/rollup ./node/pipes ./node/query ./vnode
+SLOWEST = ./node ./node/rollup/hosttest ./node/pipes/hosttest ./node/query/hosttest ./node/query ./vnode
 # "make check" runs these under the race detector: the log, the quorum, the replicas, and whole clusters.
 CORE = ./node ./vnode ./node/host ./vnode/store ./consensus ./consensus/peer ./internal/wal ./arbitrator ./mnode ./replication
 

@@ -148,8 +148,8 @@ func receiver(f *ast.FuncDecl) ast.Expr {
 	return typ
 }
 
-// parsedPackage is a package with its tests, type-checked without its imports. That is enough to
-// find the references between its functions.
+// parsedPackage is a package with its tests and those in hosttest, type-checked without its imports.
+// That is enough to find the references between its functions.
 type parsedPackage struct {
 	files *token.FileSet
 	funcs map[types.Object]*ast.FuncDecl
@@ -172,20 +172,26 @@ func parsePackage(t *testing.T, pkg string) *parsedPackage {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var internal, external []*ast.File
-	for _, name := range names {
+	namesOnHost, err := filepath.Glob(filepath.Join("../..", pkg, hostTests, "*.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var internal, external, onHost []*ast.File
+	for _, name := range append(names, namesOnHost...) {
 		f, err := parser.ParseFile(c.files, name, nil, parser.SkipObjectResolution)
 		switch {
 		case err != nil:
 			t.Fatal(err)
 		case strings.HasSuffix(name, ".pb.go"):
+		case f.Name.Name == hostTests:
+			onHost = append(onHost, f)
 		case strings.HasSuffix(f.Name.Name, "_test"):
 			external = append(external, f)
 		default:
 			internal = append(internal, f)
 		}
 	}
-	for _, files := range [][]*ast.File{internal, external} {
+	for _, files := range [][]*ast.File{internal, external, onHost} {
 		info := &types.Info{Defs: map[*ast.Ident]types.Object{}, Uses: c.uses}
 		config := types.Config{Importer: c, Error: func(error) {}} // imported names stay unresolved
 		own, _ := config.Check(module+pkg, c.files, files, info)

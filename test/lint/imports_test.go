@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -119,8 +120,13 @@ func (l layers) position(name string) (layerPosition, bool) {
 	return layerPosition{layer: layer}, ok
 }
 
-// isTestPackage reports whether a package is under test/. The layers do not apply to those.
-func isTestPackage(name string) bool { return name == "test" || strings.HasPrefix(name, "test/") }
+// hostTests is the name of the subdirectory that holds a package's tests on a real host.
+const hostTests = "hosttest"
+
+// isTestPackage reports whether a package is under test/, or holds only tests. The layers do not apply to those.
+func isTestPackage(name string) bool {
+	return name == "test" || strings.HasPrefix(name, "test/") || path.Base(name) == hostTests
+}
 
 func TestImportsPointDown(t *testing.T) {
 	table := readLayers(t)
@@ -215,4 +221,35 @@ func TestForbiddenDependencies(t *testing.T) {
 // design: the transport, which both consensus and the arbitrator use.
 func isSharedTransport(bad, dep string) bool {
 	return bad == module+"consensus" && dep == module+"consensus/peer"
+}
+
+// maxCopies limits the packages that the go command compiles again for the tests of another package.
+const maxCopies = 10
+
+// If a package has internal tests, its external tests need a second copy of every package that
+// lies between them and it. For a test on a real host, that is much of the product.
+func TestPackagesAreCompiledOnce(t *testing.T) {
+	const format = "{{if .ForTest}}{{.ForTest}} {{.ImportPath}}{{end}}"
+	out, err := exec.Command("go", "list", "-C", "../..", "-test", "-deps", "-f", format, "./...").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var copies []string
+	for line := range strings.Lines(strings.ReplaceAll(string(out), module, "")) {
+		fields := strings.Fields(line)
+		tested, compiled := fields[0], fields[1]
+		if compiled == tested || compiled == tested+"_test" {
+			continue
+		}
+		copies = append(copies, compiled+" for "+tested)
+
+		// The tests of promapi compare its unexported results with those of Prometheus's engine.
+		if compiled == "node" && tested != "node/api/promapi" {
+			t.Errorf("%s has internal tests and tests on a real host: move the latter to %[1]s/%s", tested, hostTests)
+		}
+	}
+	if len(copies) > maxCopies {
+		t.Errorf("%d packages are compiled again, want at most %d: %s", len(copies), maxCopies, strings.Join(copies, ", "))
+	}
 }

@@ -4,8 +4,8 @@
 // server. It reads a configuration file and listens on the loopback interface. Package node imports
 // nearly everything, so a test in a package below node must be an external one (package x_test).
 //
-// A package with both internal tests and such tests makes the go command compile its importers again,
-// which takes 10 to 50 CPU seconds. Prefer a package whose tests already import this one.
+// If that package also has internal tests, put the tests on a host in its subdirectory hosttest.
+// Otherwise the go command compiles the package's importers again, which takes 10 to 50 CPU seconds.
 //
 // A host can be stopped and started, but not killed or frozen. For crashes, signals and the command
 // line, use package programs. All hosts of a test binary share its heap, clock and environment.
