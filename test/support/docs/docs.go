@@ -53,7 +53,7 @@ func Command(t testing.TB, ref, prefix string) string {
 // root returns the relative path of the directory that contains go.mod.
 func root(t testing.TB) string {
 	t.Helper()
-	for _, dir := range []string{".", "..", "../..", "../../.."} {
+	for _, dir := range []string{".", "..", "../..", "../../..", "../../../.."} {
 		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
 			return dir
 		}
