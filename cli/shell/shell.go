@@ -35,6 +35,7 @@ type Shell struct {
 	client *client.Client
 	in     *os.File
 	out    io.Writer
+	log    io.Writer // receives warnings, which must stay out of a CSV file
 }
 
 // New returns a Shell. It does not connect until a statement runs.
@@ -43,7 +44,7 @@ func New(config client.Config, in *os.File, out io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Shell{Format: FormatTable, config: config, client: c, in: in, out: out}, nil
+	return &Shell{Format: FormatTable, config: config, client: c, in: in, out: out, log: os.Stderr}, nil
 }
 
 // Execute runs the semicolon-separated statements in text and stops at the first error.
@@ -69,7 +70,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 
 	rows, err := s.client.Query(ctx, "SELECT SERVER_VERSION()")
 	if err != nil {
-		return s.explain(ctx, err)
+		return s.explain(ctx, err, noMaster)
 	}
 	fmt.Fprintf(printable.NewWriter(s.out),
 		"Connected to %s, version %s.\nStatements end with a semicolon. Enter help for help, or exit to quit.\n",
@@ -215,18 +216,24 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		return nil
 	}
 
+	parsed, parseErr := sql.Parse(statement) // the host reports errors; a newer host may support more syntax
+	readsOnly := parseErr == nil && sql.PropertiesOf(parsed).Effect == sql.ReadsOnly
+
 	start := time.Now()
-	rows, err := s.client.Stream(ctx, statement)
+	var rows *client.Stream
+	err := s.await(ctx, readsOnly, func() (err error) {
+		rows, err = s.client.Stream(ctx, statement)
+		return err
+	})
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == int(errcode.DatabaseNotChosen) {
 		return fmt.Errorf("%w: select one with USE; SHOW DATABASES lists them", err)
 	}
 	if err != nil {
-		return s.explain(ctx, err)
+		return err
 	}
 	defer rows.Close()
-	defer screen.WarnIfStale(os.Stderr, rows.CompleteUntil()) // below the rows, and not into a CSV file
+	defer screen.WarnIfStale(s.log, rows.CompleteUntil()) // below the rows, and not into a CSV file
 
-	parsed, _ := sql.Parse(statement) // the host accepted it; a newer host may support more syntax
 	switch q := parsed.(type) {
 	case *sql.Use:
 		s.config.Database = q.Database

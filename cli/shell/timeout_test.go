@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 )
@@ -43,6 +44,72 @@ func serveByName(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// shellForHosts returns a Shell for hosts that serveByName serves. It must be called in a synctest bubble.
+func shellForHosts(t *testing.T, hosts string) *Shell {
+	listener := make(pipeListener)
+	server := &http.Server{Handler: http.HandlerFunc(serveByName)}
+	go server.Serve(listener)
+	t.Cleanup(func() { server.Close() })
+	config := client.DefaultConfig()
+	config.EndPoints = client.EndPoints(hosts, "6041")
+	config.Dial = func(_ context.Context, host string) (net.Conn, error) {
+		switch host {
+		case "stopped:6041":
+			return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
+		case "unplugged:6041":
+			<-t.Context().Done()
+			return nil, t.Context().Err()
+		}
+		ours, theirs := net.Pipe()
+		listener <- theirs
+		return ours, nil
+	}
+	s, err := New(config, os.Stdin, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.client.Close)
+	return s
+}
+
+func TestOnlyReadsAreAdvisedToUseStale(t *testing.T) {
+	for _, c := range []struct {
+		host, statement string
+		stale, want     bool
+	}{
+		{"isolated", "SELECT * FROM d.t", false, true},
+		{"isolated", "SELECT * FROM d.t", true, false},
+		{"isolated", "INSERT INTO d.t VALUES (1, 1)", false, false},
+		{"slow", "SELECT * FROM d.t", false, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := shellForHosts(t, c.host)
+			hints := make(lineWriter, 2)
+			s.config.Stale, s.log = c.stale, hints
+			result := make(chan error)
+			go func() { result <- s.Execute(t.Context(), c.statement) }()
+
+			time.Sleep(5 * time.Second)
+			if hinted := len(hints) == 1; hinted != c.want {
+				t.Errorf("%+v: got %d hints within 5 s", c, len(hints))
+			}
+			text := (<-result).Error()
+			isShort := strings.Contains(text, "in time: no master (0x000B)\n")
+			if strings.Contains(text, "--stale") != c.want || isShort != c.want || len(hints) > 1 {
+				t.Errorf("%+v: got %d hints and the error %s", c, len(hints), text)
+			}
+		})
+	}
+}
+
+// lineWriter passes each write to a channel.
+type lineWriter chan string
+
+func (w lineWriter) Write(b []byte) (int, error) {
+	w <- string(b)
+	return len(b), nil
+}
+
 func TestTimeoutNamesItsCause(t *testing.T) {
 	for hosts, want := range map[string][]string{
 		"frozen,stopped": {"frozen:6041: connected, but no answer", "stopped:6041: no connection"},
@@ -53,30 +120,7 @@ func TestTimeoutNamesItsCause(t *testing.T) {
 		"strict":         nil,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			listener := make(pipeListener)
-			server := &http.Server{Handler: http.HandlerFunc(serveByName)}
-			go server.Serve(listener)
-			defer server.Close()
-			config := client.DefaultConfig()
-			config.EndPoints = client.EndPoints(hosts, "6041")
-			config.Dial = func(_ context.Context, host string) (net.Conn, error) {
-				switch host {
-				case "stopped:6041":
-					return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
-				case "unplugged:6041":
-					<-t.Context().Done()
-					return nil, t.Context().Err()
-				}
-				ours, theirs := net.Pipe()
-				listener <- theirs
-				return ours, nil
-			}
-			s, err := New(config, os.Stdin, io.Discard)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer s.client.Close()
-			err = s.Execute(t.Context(), "SELECT 1")
+			err := shellForHosts(t, hosts).Execute(t.Context(), "SELECT 1")
 			if explained := errors.As(err, new(*UnavailableError)); err == nil || explained != (want != nil) {
 				t.Fatalf("%s: got %v, want %q", hosts, err, want)
 			}

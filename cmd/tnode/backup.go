@@ -189,21 +189,30 @@ const retryTimeout = time.Minute
 // dial returns a client configured by hostFlags. It first checks that a host responds, so that a
 // wrong address fails quickly.
 func dial(c *cli.Context) (*client.Client, error) {
-	config, err := connectionConfig(c)
+	config, err := checkedConfig(c)
 	if err != nil {
 		return nil, err
+	}
+	return client.New(config)
+}
+
+// checkedConfig returns the configuration for dial, once a host has accepted it.
+func checkedConfig(c *cli.Context) (client.Config, error) {
+	config, err := connectionConfig(c)
+	if err != nil {
+		return config, err
 	}
 
 	first, err := client.New(config)
 	if err != nil {
-		return nil, err
+		return config, err
 	}
 	defer first.Close()
 	if _, err := first.Query(c.Context, "SELECT SERVER_VERSION()"); err != nil {
-		return nil, withExitCode(err)
+		return config, withExitCode(err)
 	}
 
 	// The host has responded, so the address is right. From now on, wait for a host that is briefly unreachable.
 	config.Unreachable, config.Timeout = retryTimeout, retryTimeout
-	return client.New(config)
+	return config, nil
 }

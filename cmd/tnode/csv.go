@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
+	"github.com/tarbitrator/tarbitrator/cli/shell"
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -84,7 +86,7 @@ func importCommand() *cli.Command {
 				return usage(c, err, false)
 			}
 
-			job, err := csvJob(c, options.Syntax)
+			job, _, err := csvJob(c, options.Syntax)
 			if err != nil {
 				return err
 			}
@@ -171,12 +173,13 @@ func exportCommand() *cli.Command {
 				return usage(c, errors.New("expected the name of a file; for standard output, use tnode sql --format csv"), false)
 			}
 
-			job, err := csvJob(c, csvfile.CSV)
+			job, config, err := csvJob(c, csvfile.CSV)
 			if err != nil {
 				return err
 			}
 			defer job.Client.Close()
-			return withExitCode(csvfile.Export(c.Context, job, from, to))
+			export := func() error { return csvfile.Export(c.Context, job, from, to) }
+			return withExitCode(shell.Read(c.Context, job.Client, config, job.Log, export))
 		},
 	}
 }
@@ -184,7 +187,7 @@ func exportCommand() *cli.Command {
 var delimiters = map[string]byte{",": ',', ";": ';', "|": '|', "tab": '\t', "\t": '\t'}
 
 // csvJob reads csvFlags and connects. The caller must close the job's client.
-func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, err error) {
+func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, config client.Config, err error) {
 	job = csvfile.Job{
 		Table:  sql.TableName{Database: c.String("database"), Name: c.String("table")},
 		Format: csvfile.Format{Delimiter: delimiters[c.String("delimiter")], DecimalComma: c.Bool("decimal-comma")},
@@ -206,9 +209,13 @@ func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, err error) 
 		err = cmp.Or(sql.CheckDatabaseName(job.Table.Database), sql.CheckTableName(job.Table.Name))
 	}
 	if err != nil {
-		return job, usage(c, err, false)
+		return job, config, usage(c, err, false)
 	}
 
-	job.Client, err = dial(c)
-	return job, err
+	config, err = checkedConfig(c)
+	if err != nil {
+		return job, config, err
+	}
+	job.Client, err = client.New(config)
+	return job, config, err
 }

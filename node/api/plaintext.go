@@ -33,7 +33,10 @@ const plainHTTPText = "the client sent an HTTP request to an HTTPS server: chang
 var errPlainAdmitted = errors.New("the client is admitted without TLS")
 
 // plainHTTPError is the handshake error of a client that sent an HTTP request.
-type plainHTTPError struct{ request *http.Request }
+type plainHTTPError struct {
+	request *http.Request
+	writes  bool // the request may carry samples
+}
 
 func (*plainHTTPError) Error() string { return plainHTTPText }
 
@@ -56,7 +59,7 @@ func (s *Server) refusePlainRequest(w http.ResponseWriter, r *http.Request, c *c
 	switch {
 	case s.lostAdmission(c):
 		w.Header().Set("Connection", "close")
-		writeUnavailable(w, &plainHTTPError{r})
+		writeUnavailable(w, &plainHTTPError{request: r})
 	case c.plain.Load() && isPage(r.URL.Path):
 		// A browser tries http:// first, and its user would then send root's password without noticing.
 		http.Error(w, "the console requires TLS, also in plainClients: change the URL to https://", http.StatusForbidden)
@@ -174,11 +177,25 @@ func (c *sniffingConn) refusePlainHTTP() error {
 		return errors.New("the client sent neither TLS nor HTTP") // err may quote a password
 	}
 	in.N = maxDrainBytes
+	writes := mayWrite(r)
 	drainUnread(r)
 	response := http.Response{
 		StatusCode: http.StatusServiceUnavailable, ProtoMajor: 1, ProtoMinor: 1, Close: true,
 		Header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}, "Retry-After": {"1"}},
 		Body:   io.NopCloser(strings.NewReader(plainHTTPText)), ContentLength: int64(len(plainHTTPText)),
 	}
-	return errors.Join(&plainHTTPError{r}, response.Write(c.Conn))
+	return errors.Join(&plainHTTPError{r, writes}, response.Write(c.Conn))
+}
+
+// mayWrite reports whether a refused request may carry samples. It consumes the start of an SQL statement.
+func mayWrite(r *http.Request) bool {
+	if !strings.HasPrefix(r.URL.Path, "/rest/sql") {
+		isWebSocket := r.Header.Get("Upgrade") != ""
+		return isWebSocket || writtenDatabase(r) != "" || strings.HasPrefix(r.URL.Path, "/pipe/")
+	}
+	if r.Header.Get("Expect") != "" || r.Header.Get("Content-Encoding") != "" {
+		return true // the statement is not sent yet, or compressed; both suggest a large INSERT
+	}
+	start, err := io.ReadAll(io.LimitReader(r.Body, 256))
+	return err == nil && bytes.Contains(bytes.ToUpper(start), []byte("INSERT"))
 }

@@ -137,7 +137,9 @@ func (s *Senders) recordHandshake(conn *clientConn, err error) {
 		return
 	}
 
-	s.table.LockedOut(session.User, hostOf(remote), plainHTTPText)
+	if plain.writes {
+		s.table.LockedOut(session.User, hostOf(remote), plainHTTPText)
+	}
 	if err == nil { // list a new program, but without an alarm: it may only read
 		s.table.Deferred(session.Sender(""), plainHTTPText)
 	}
@@ -196,8 +198,11 @@ func (s *Senders) confirmDenial(r *http.Request, used *meta.View, err error) err
 // login authenticates r. After a wrong password, the session still names the claimed account.
 func (s *Senders) login(r *http.Request) (session access.Session, err error) {
 	err = s.server.Available()
-	if rpc.AcceptsStale(r.Context()) && errors.Is(err, &outcome.CodedError{Code: errcode.CutOff}) {
+	switch cutOff := errors.Is(err, &outcome.CodedError{Code: errcode.CutOff}); {
+	case cutOff && rpc.AcceptsStale(r.Context()):
 		err = nil // the query needs no master
+	case cutOff && rpc.StaleReadOf(r.Context()) != nil:
+		err = &outcome.CodedError{Code: errcode.CutOff, Text: err.Error() + "; " + rpc.StaleRemedy}
 	}
 	if err == nil {
 		session, err = s.auth.authenticateSender(r)

@@ -202,6 +202,34 @@ func TestTLSMistakesAreListed(t *testing.T) {
 	check("http://app:right@"+addr+"/prometheus/v1/remote_write/d", "d: "+plainHTTPText)
 	table.Stored(senders.Key{Account: "app", Address: "127.0.0.1", Database: "d"}, 1)
 	check("https://"+addr, "d: TLS handshake failed")
+
+	// Only a write counts against the database that this address has written.
+	rejected := func() (n int64) {
+		list, _ := table.ServeList(t.Context(), []byte("app"))
+		for _, s := range list {
+			n += s.Rejected
+		}
+		return n
+	}
+	for _, c := range []struct {
+		path, body string
+		want       int64
+	}{
+		{"/-/ping", "", 0},
+		{"/query?db=d", "q=SELECT+v+FROM+m", 0},
+		{"/rest/sql", "DESCRIBE d.m", 0},
+		{"/rest/sql/d", "insert into m values (now, 1)", 1},
+		{"/write?db=d", "m v=1", 1},
+	} {
+		before := rejected()
+		if resp, err := http.Post("http://app:right@"+addr+c.path, "", strings.NewReader(c.body)); err == nil {
+			resp.Body.Close()
+		}
+		<-recorded
+		if got := rejected() - before; got != c.want {
+			t.Errorf("%+v: %d samples count as rejected", c, got)
+		}
+	}
 }
 
 // stalledMetadata is a leader that answers once the channel is closed.

@@ -223,10 +223,8 @@ func (h *Host) staleAdvice(ctx context.Context, g id.Group) string {
 	if rpc.AcceptsStale(ctx) {
 		return "send the query again"
 	}
-	return staleRemedy
+	return rpc.StaleRemedy
 }
-
-const staleRemedy = `to read this host's copy, use tnode sql --stale, tnode export --stale or the header "Prefer: stale"`
 
 // setRetired durably records whether this host has learnt that its cluster continues without it. After a
 // restart it may reach no machine that tells it again.

@@ -221,7 +221,7 @@ func (h *Host) ReachesMaster() error {
 	if reaches {
 		return nil
 	}
-	const text = "this host cannot reach any master: use another host, and see tnode status; " + staleRemedy
+	const text = "this host cannot reach any master: use another host, and see tnode status"
 	return &outcome.CodedError{Code: errcode.CutOff, Text: text}
 }
 

@@ -17,6 +17,9 @@ type StaleRead struct {
 	reported bool
 }
 
+// StaleRemedy is the advice for a read that has found no master. A write must not get it.
+const StaleRemedy = `to read this host's copy, use tnode sql --stale, tnode export --stale or the header "Prefer: stale"`
+
 type staleReadKey struct{}
 
 // WithStaleRead returns a context that carries r. A nil r removes the StaleRead of ctx.

@@ -147,7 +147,6 @@ func TestLastHostAnswersMarkedReads(t *testing.T) {
 			t.Errorf("%v printed %s", command, out)
 		}
 	}
-
 	c.Hosts[0].Start()
 	await(t, "a master answers again", func() bool {
 		body, until := staleSQL("SELECT COUNT(*) FROM d.pump").send(t, last)
@@ -167,6 +166,7 @@ func checkRefusals(t *testing.T, h *process, reads map[string]request) {
 		staleSQL("DELETE FROM d.t WHERE ts < 0"):                            "no master",
 		staleSQL("CREATE TABLE IF NOT EXISTS d.t (ts TIMESTAMP, v BIGINT)"): "no master",
 		staleSQL("SELECT * FROM newer.t"):                                   "no master",
+		staleSQL("SELECT * FROM d.pumpe"):                                   "? Not live",
 		staleSQL("SELECT * FROM d.newer"):                                   "Not live",
 	}
 	for _, r := range reads {
@@ -177,8 +177,12 @@ func checkRefusals(t *testing.T, h *process, reads map[string]request) {
 	var all sync.WaitGroup // most of them wait for maxRetryWaitTime
 	for r, want := range refusals {
 		all.Go(func() {
-			if body, _ := r.send(t, h); !strings.Contains(body, want) {
+			body, _ := r.send(t, h)
+			if !strings.Contains(body, want) || strings.Contains(body, "?.") {
 				t.Errorf("%v: got %s, want an error with %q", r, body, want)
+			}
+			if want != "--stale" && strings.Contains(body, "--stale") {
+				t.Errorf("%v: got %s, but --stale would not help", r, body)
 			}
 		})
 	}

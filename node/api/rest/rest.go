@@ -97,7 +97,10 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	warning := api.ReportStale(w, r)
 	if err != nil && warning != "" { // a missing table, for example, may have been created since
 		code, text := outcome.Describe(err)
-		err = &outcome.CodedError{Code: code, Text: text + ". " + warning}
+		if !strings.HasSuffix(text, "?") {
+			text += "."
+		}
+		err = &outcome.CodedError{Code: code, Text: text + " " + warning}
 	}
 	if err != nil {
 		if r.Context().Err() != nil {

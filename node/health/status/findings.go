@@ -225,7 +225,7 @@ func (o Overview) findLeaderless(add addFinding) {
 	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self),
 			"this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
-			"check the network of this machine, then "+strings.Join(offline, " and ")+recovery)
+			"check the network of this machine, then "+strings.Join(offline, " and ")+adviseStaleRead+recovery)
 		return
 	case wait != "": // the host will probably serve afterwards, so it is too early for tnode recover
 		action, recovery = wait, ""
@@ -234,6 +234,9 @@ func (o Overview) findLeaderless(add addFinding) {
 			"if so, no election can succeed without its data"
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
+	}
+	if len(offline) > 0 {
+		action += adviseStaleRead
 	}
 	if !slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return !g.lacksLeader() }) {
 		objects = []string{"cluster"}

@@ -253,7 +253,7 @@ func TestNoMasterAdviceNamesOfflineHost(t *testing.T) {
 	o.otherDies()
 	o.noMaster()
 	i := slices.IndexFunc(o.Findings(), func(f alarm.Finding) bool { return f.Code == alarm.NoMaster })
-	if f := o.Findings()[i]; f.Action != "bring back dnode 2 (b:6030). If only the network has failed, another host may still be serving: run tnode status there" {
+	if f := o.Findings()[i]; f.Action != "bring back dnode 2 (b:6030). If only the network has failed, another host may still be serving: run tnode status there"+adviseStaleRead {
 		t.Errorf("got %q", f.Action)
 	}
 }

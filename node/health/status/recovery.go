@@ -40,15 +40,19 @@ func (h Horizons) Sentence() string {
 		return ""
 	}
 	earliest, latest := FormatHorizon(slices.Min(known)), FormatHorizon(slices.Max(known))
-	text := "This host has everything until " + earliest
+	text := "This host has everything up to its last write, at " + earliest
 	if latest != earliest {
-		text += " (some vgroups until " + latest + ")"
+		text += " (in some vgroups at " + latest + ")"
 	}
 	if len(unknown) > 0 {
 		text += ", except possibly in " + printable.List(unknown, maxNames) + " (empty or unavailable here)"
 	}
 	return text
 }
+
+// adviseStaleRead precedes the advice to recover, because looking at the data needs no irreversible step.
+const adviseStaleRead = ". Meanwhile, Trends in the console and tnode sql --stale read this host's copy: " +
+	"see tnode help repair/disaster-recovery#look-at-the-data-first"
 
 // adviseRecovery returns the sentences that end the remedy for groups without a leader, or "" if
 // tnode recover would help none of them. Only the operator knows whether a missing replica can

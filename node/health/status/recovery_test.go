@@ -44,13 +44,27 @@ func TestRecoveryAdvice(t *testing.T) {
 	}
 }
 
+func TestAlarmSaysThatTheDataIsReadable(t *testing.T) {
+	for _, arbitratorDies := range []bool{false, true} {
+		o := healthy()
+		o.otherDies()
+		o.noMaster()
+		if arbitratorDies {
+			o.Arbitrator.Status = DnodeOffline
+		}
+		if got := fmt.Sprint(o.Findings()); !strings.Contains(got, "Trends in the console and tnode sql --stale") {
+			t.Errorf("the arbitrator dies: %t; got %s", arbitratorDies, got)
+		}
+	}
+}
+
 func TestNoMasterStatesTheLossAsATime(t *testing.T) {
 	const early, late = 60e9 + 9e8, 120e9
 	for want, horizons := range map[string]Horizons{
-		"until 1970-01-01 00:02:00 UTC. ":                                              {2: late, 3: late + 1, 9: early}, // vgroup 9 does not wait
-		"until 1970-01-01 00:01:00 UTC (some vgroups until 1970-01-01 00:02:00 UTC). ": {2: late, 3: early},
-		"until 1970-01-01 00:02:00 UTC, except possibly in vgroup 3 ":                  {2: late},
-		"there. Nothing is lost":                                                       nil,
+		"last write, at 1970-01-01 00:02:00 UTC. ":                                  {2: late, 3: late + 1, 9: early}, // vgroup 9 does not wait
+		"at 1970-01-01 00:01:00 UTC (in some vgroups at 1970-01-01 00:02:00 UTC). ": {2: late, 3: early},
+		"at 1970-01-01 00:02:00 UTC, except possibly in vgroup 3 ":                  {2: late},
+		"data-first. Nothing is lost":                                               nil,
 	} {
 		o := healthy()
 		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
