@@ -31,7 +31,7 @@ type restoreState struct {
 	tool         *Tool
 	selection    Selection
 	ready        map[string]bool               // target databases known to exist, by their name in the cluster
-	precisions   map[string]sql.Precision      // of the target databases that existed before
+	precisions   map[string]sql.Precision      // of the target databases
 	failed       map[string]error              // databases that could not be created, by their name in the backup
 	defined      map[sql.TableName]bool        // super tables known to exist in the cluster
 	vgroups      []backup.PartSummary          // restored vgroups
@@ -347,6 +347,9 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	}
 
 	r.database, r.ready[q.Name], r.precision = q.Name, true, q.Options.Precision
+	if _, known := r.precisions[q.Name]; !known { // tnode salvage may save a dropped database and its successor under one name
+		r.precisions[q.Name] = r.precision
+	}
 	r.apiPath = "/api/v1/restore/" + url.PathEscape(r.database) + "?partial"
 	if r.sites[r.database] != nil {
 		r.apiPath += "&site"

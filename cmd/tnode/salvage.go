@@ -46,38 +46,50 @@ func salvageCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(salvage(c, config, file), file.Close()); err != nil {
+			failed, err := salvage(c, config, file)
+			if err := errors.Join(err, file.Close()); err != nil {
 				// O_EXCL has made sure that the file is new, so removing it after a failure destroys no earlier
 				// data.
 				return errors.Join(err, os.Remove(file.Name()))
+			}
+			if len(failed) > 0 {
+				return fmt.Errorf("%s is valid, but incomplete. Keep these directories, which may be the only copy of their rows:\n%w",
+					file.Name(), errors.Join(failed...))
 			}
 			return nil
 		},
 	}
 }
 
-func salvage(c *cli.Context, config conf.Config, file *os.File) error {
+// salvage fills file. It returns an error in failed for each directory that it could not save.
+func salvage(c *cli.Context, config conf.Config, file *os.File) (failed []error, _ error) {
 	if _, err := owner.Become(config.DataDir); err != nil {
-		return err
+		return nil, err
 	}
 
 	out := printable.NewWriter(c.App.Writer)
 	lost := func(what string) { fmt.Fprintln(out, "LOST:", what) }
-	manifest, err := recovery.Salvage(c.Context, config, c.StringSlice("database"), file, lost)
+	result, err := recovery.Salvage(c.Context, config, c.StringSlice("database"), file, lost)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := file.Sync(); err != nil {
-		return err
+		return nil, err
 	}
 
-	for _, p := range manifest.Parts {
+	for _, p := range result.Manifest.Parts {
 		saved := "saved no writes"
 		if p.Shard.HLCTime > 0 {
 			saved = "saved the writes until " + status.FormatHorizon(p.Shard.HLCTime)
 		}
 		fmt.Fprintf(out, "%s, vgroup %d: %s\n", p.Shard.Database, p.Shard.Group, saved)
 	}
+	for _, dir := range result.Omitted {
+		fmt.Fprintf(out, "Not saved, because its database was dropped or split: %s\n", dir)
+	}
+	for _, name := range result.Dropped {
+		fmt.Fprintf(out, "Database %s was dropped or split. Its former rows are saved under that name; restore --as gives them another.\n", name)
+	}
 	fmt.Fprintf(out, "To add the rows that the cluster lacks: tnode restore --merge %s\n", file.Name())
-	return nil
+	return result.Failed, nil
 }

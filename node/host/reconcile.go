@@ -283,6 +283,7 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 		}
 		if r.SetAside { // its last flush, on closing, lets the files repair more of the leader's rows
 			h.keepLog(r.Group)
+			h.keepView(r.Group)
 		} else if r.open.shard != nil {
 			r.open.shard.Abandon()
 		}

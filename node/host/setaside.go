@@ -60,6 +60,11 @@ func (o OldFiles) predatesRecovery(rec *record.Record) bool {
 	return o.recoveries < uint64(rec.History().Number)
 }
 
+// AwaitsSalvage reports whether o is set aside, and stays until the operator has saved its rows and removed it.
+func (o OldFiles) AwaitsSalvage(rec *record.Record) bool {
+	return !o.since.IsZero() && o.predatesRecovery(rec)
+}
+
 // ListOldFiles returns the directories that are set aside in dataDir, newest first.
 func ListOldFiles(dataDir string) (list []OldFiles, _ error) {
 	entries, err := os.ReadDir(filepath.Join(dataDir, setAsideName))
@@ -117,6 +122,17 @@ func setAside(dataDir, dir string, rec *record.Record) error {
 func (h *Host) keepLog(g id.Group) {
 	if err := h.groups.CopyLog(g, filepath.Join(h.dirOf(g), walName)); err != nil {
 		h.log.Warn("keeping the log of a replaced replica failed", "group", g, "err", err)
+	}
+}
+
+// keepView copies the View into the directory of vgroup g. The files lack the name and the precision of their database,
+// and tnode salvage needs both even after that database was purged. Like keepLog, it may fail.
+func (h *Host) keepView(g id.Group) {
+	if g == id.Mnode {
+		return
+	}
+	if err := record.SaveView(h.dirOf(g), h.View()); err != nil {
+		h.log.Warn("keeping the definition of a replaced replica failed", "group", g, "err", err)
 	}
 }
 

@@ -206,6 +206,48 @@ func recoverWithOldFiles(t *testing.T, h *process, load *randomWriter) {
 	await(t, "the alarm ends", func() bool { return !strings.Contains(activeAlarms(t, c), "OLD_FILES_KEPT") })
 }
 
+// After the recovery, the operator drops the empty database and creates it again, and only then saves the old files.
+func TestSalvageDroppedDatabase(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t, slowCopy)
+	load := writeHistory(t, a, b, c)
+	loseLastEntry(t, a, b, load)
+	b.Start()
+	await(t, "the files are set aside", func() bool { return len(oldFilesOf(b)) > 0 })
+	await(t, "the new replica exists", func() bool { return b.CountLog(`"replica created" group=2`) > 1 })
+	a.StopWith(syscall.SIGKILL)
+	b.StopWith(syscall.SIGKILL)
+	if code, out := runRecover(t, b); code != 0 {
+		t.Fatal(out)
+	}
+	awaitServing(t, b.Start())
+	c = dial(t, b)
+
+	// A directory without a definition fails the command, and does not keep it from saving the others.
+	unknown := filepath.Join(b.Dir, "data", "replaced", "20270101T000000.000Z-0-vnode99")
+	if err := os.Mkdir(unknown, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, statements := range [][]string{
+		{"DROP DATABASE d", "CREATE DATABASE d REPLICA 1 VGROUPS 1"},
+		{"PURGE DATABASE d", "DROP DATABASE d", "PURGE DATABASE d"},
+	} {
+		for _, statement := range statements {
+			query(t, c, statement)
+		}
+		b.Stop()
+		file := filepath.Join(t.TempDir(), "rows.backup")
+		code, out := runTnode(t, "salvage", "-c", b.Conf, file)
+		if code != 1 || !strings.Contains(out, unknown) || !strings.Contains(out, "d, vgroup 2: saved the writes") {
+			t.Fatalf("after %q: exit code %d: %s", statements, code, out)
+		}
+
+		awaitServing(t, b.Start())
+		mustRunTnode(t, "restore", "-h", b.HTTP, "--merge", "--replica", "1", file)
+		awaitRowsUpTo(t, c, load)
+	}
+}
+
 // The standby has no space for a second copy, and the master has a bad block that it has not read yet.
 func TestRepairOnHalfFullDisk(t *testing.T) {
 	t.Parallel()

@@ -34,51 +34,116 @@ import (
 // with the entries that are readable after them. They follow the current replica in the backup, newest
 // first, because a merge keeps the first value.
 
-// Salvage writes rows of a stopped host as a backup stream, and returns its manifest. It saves the old files of replaced
+// Salvaged is the outcome of Salvage.
+//
+// Invariant: each directory of a selected database has a part in Manifest, or is in Failed or Omitted.
+type Salvaged struct {
+	Manifest format.Manifest
+	Failed   []error  // one for each directory that could not be saved
+	Omitted  []string // directories that a DROP DATABASE or a split has made obsolete
+	Dropped  []string // databases that were saved although they were dropped
+}
+
+// Salvage writes rows of a stopped host as a backup stream. It saves the old files of replaced
 // replicas. If the host is diverged or abandoned, or has lost its WAL or its metadata, it also saves the current replicas.
 // An empty list of databases means all. It calls lost with a description of each loss that it finds.
-func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer, lost func(string)) (m format.Manifest, err error) {
+// Unless it returns an error, the stream is valid, even if some directories have failed.
+func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer, lost func(string)) (r Salvaged, err error) {
 	h := &StoppedHost{config: config, log: slog.New(slog.DiscardHandler)}
 	defer func() { err = errors.Join(err, h.Close()) }()
 	sources, err := h.openForSalvage()
 	if err != nil {
-		return m, err
+		return r, err
 	}
 
-	for _, db := range h.view.Databases {
-		named := slices.ContainsFunc(databases, func(name string) bool { return h.view.DatabaseName(name) == db.Name })
-		selected := named || len(databases) == 0
-		for _, s := range sources {
-			if !selected || !slices.Contains(db.Groups, s.Group) {
-				continue
-			}
-			lostHere := func(what string) { lost(fmt.Sprintf("%s, vgroup %d: %s", db.Name, s.Group, what)) }
-			part, err := h.salvageReplica(ctx, db, s, to, lostHere)
-			if errors.Is(err, errSkipped) {
-				continue
-			}
-			if err != nil {
-				return m, fmt.Errorf("save vgroup %d of database %s: %w", s.Group, db.Name, err)
-			}
-			m.Parts = append(m.Parts, part)
+	for _, s := range h.selectSources(sources, databases, &r) {
+		lostHere := func(what string) { lost(fmt.Sprintf("%s, vgroup %d: %s", s.db.Name, s.Group, what)) }
+		part, err := h.salvageReplica(ctx, s.db, s, to, lostHere)
+		if errors.Is(err, errSkipped) {
+			r.Failed = append(r.Failed, err)
+			continue
 		}
+		if err != nil {
+			return r, fmt.Errorf("save vgroup %d of database %s: %w", s.Group, s.db.Name, err)
+		}
+		r.Manifest.Parts = append(r.Manifest.Parts, part)
 	}
 
-	if len(m.Parts) == 0 {
-		return m, errors.New("this host has no vgroup to save")
+	if len(r.Manifest.Parts) == 0 {
+		return r, errors.Join(errors.New("this host has no vgroup to save"), errors.Join(r.Failed...))
 	}
-	m.Taken = time.Now().UTC()
-	b, err := m.Append(nil)
+	r.Manifest.Taken = time.Now().UTC()
+	b, err := r.Manifest.Append(nil)
 	if err == nil {
 		_, err = to.Write(b)
 	}
-	return m, err
+	return r, err
+}
+
+// selectSources returns the sources to save, grouped by database. It records in r those that have no database.
+func (h *StoppedHost) selectSources(sources []source, databases []string, r *Salvaged) (selected []source) {
+	for _, s := range sources {
+		if s.Group == id.Mnode {
+			continue
+		}
+
+		// Dropped rows must not return. After a recovery, however, the operator may have dropped a database that only looked empty.
+		db, exists := databaseOf(h.view.Databases, s.Group)
+		wasRemoved := !exists && s.Group < h.view.NextGroup
+		if wasRemoved && !s.AwaitsSalvage(h.record) {
+			r.Omitted = append(r.Omitted, s.Dir)
+			continue
+		}
+		if !exists {
+			var err error
+			db, err = h.formerDatabase(s)
+			if err != nil {
+				r.Failed = append(r.Failed, fmt.Errorf("%w %s: %w", errSkipped, s.Dir, err))
+				continue
+			}
+		}
+
+		named := slices.ContainsFunc(databases, func(name string) bool { return name == db.Name || h.view.DatabaseName(name) == db.Name })
+		if !named && len(databases) > 0 {
+			continue
+		}
+		if wasRemoved && !slices.Contains(r.Dropped, db.Name) {
+			r.Dropped = append(r.Dropped, db.Name)
+		}
+		s.db = db
+		selected = append(selected, s)
+	}
+
+	slices.SortStableFunc(selected, func(a, b source) int { return cmp.Compare(a.db.Name, b.db.Name) })
+	return selected
+}
+
+// formerDatabase finds the database of s in the trash, or in the View that was set aside with s.
+func (h *StoppedHost) formerDatabase(s source) (meta.Database, error) {
+	if trashed := h.view.TrashedWith(s.Group); trashed != nil {
+		return trashed.Database, nil
+	}
+	then, err := record.LoadView(s.Dir)
+	if db, found := databaseOf(then.Databases, s.Group); found {
+		return db, nil
+	}
+	return meta.Database{}, cmp.Or(err, errors.New("the definition of its database is lost"))
+}
+
+func databaseOf(databases []meta.Database, g id.Group) (meta.Database, bool) {
+	for _, db := range databases {
+		if slices.Contains(db.Groups, g) {
+			return db, true
+		}
+	}
+	return meta.Database{}, false
 }
 
 // A source is a directory with rows of a vgroup.
 type source struct {
 	host.OldFiles
-	current bool // it is the replica whose log is in StoppedHost.wal
+	current bool          // it is the replica whose log is in StoppedHost.wal
+	db      meta.Database // set by selectSources
 }
 
 // openForSalvage opens the data directory, and reads its newest metadata. It returns the directories to save.
@@ -108,7 +173,7 @@ func (h *StoppedHost) openForSalvage() (sources []source, _ error) {
 
 	if lacksWAL || lacksMetadata || h.isExcluded() || slices.ContainsFunc(h.record.Replicas(), h.hasLostLog) {
 		for _, g := range slices.Sorted(maps.Keys(newInventory(h.record, h.groups).Replicas)) {
-			sources = append(sources, source{host.OldFiles{Dir: host.ReplicaDir(h.config.DataDir, g), Group: g}, true})
+			sources = append(sources, source{OldFiles: host.OldFiles{Dir: host.ReplicaDir(h.config.DataDir, g), Group: g}, current: true})
 		}
 	}
 	for _, old := range h.withStoppedReplicas(setAside) {
@@ -155,7 +220,7 @@ func (h *StoppedHost) hasLostLog(e record.Entry) bool {
 	return e.Phase == record.PhaseCreated && !inLog
 }
 
-// errSkipped means that salvageReplica has written nothing, and has reported that as a loss.
+// errSkipped means that nothing of a directory was written, so the stream can continue with the others.
 var errSkipped = errors.New("skipped")
 
 // salvageReplica opens one replica, applies the rest of its log, and writes its rows.
@@ -168,8 +233,7 @@ func (h *StoppedHost) salvageReplica(
 	}
 	v, err := h.openReplica(db, g, s.Dir)
 	if err != nil && !s.current { // this may be why it was replaced, and the other directories may be intact
-		lost(fmt.Sprintf("the files in %s: %v", s.Dir, err))
-		return format.PartSummary{}, errSkipped
+		return format.PartSummary{}, fmt.Errorf("%w %s: %w", errSkipped, s.Dir, err)
 	}
 	if err != nil {
 		return format.PartSummary{}, err
