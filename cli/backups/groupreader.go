@@ -25,16 +25,16 @@ import (
 var errWrongBackup = fmt.Errorf("%w: the file belongs to another backup", backup.ErrCorrupt)
 
 // walkGroup visits one vgroup of a backup directory. listed is its entry in the manifest. If the
-// vgroup's own file is damaged or does not match that entry, it salvages the day files.
+// vgroup's own file is damaged or does not match that entry, it salvages the day files. A rebuild
+// with a seal fails at a mismatch instead: the file has changed since unseal read it.
 func (s *source) walkGroup(listed backup.PartSummary, visit visitor) error {
 	g := &groupReader{source: s, visit: visit, totals: backup.PartSummary{Shard: listed.Shard}}
 	if err := visit(backup.Frame{Kind: backup.KindShard}, g.totals); err != nil {
 		return err
 	}
-	name := vgroupFileName(listed.Shard.Group)
-	stored, err := readVgroupFile(s.dir.join(name))
-	if err == nil && !bytes.Equal(stored.Sum, listed.Sum) {
-		err = fmt.Errorf("%s: %w", s.dir.join(name), errWrongBackup)
+	stored, err := s.readListedVgroup(listed)
+	if errors.Is(err, errWrongBackup) && s.selection.manifestSum != nil {
+		return err
 	}
 	if err != nil {
 		g.recordLoss("the tables without rows, and the list of days", err)
@@ -46,6 +46,16 @@ func (s *source) walkGroup(listed backup.PartSummary, visit visitor) error {
 		return err
 	}
 	return visit(backup.Frame{Kind: backup.KindEnd}, g.totals)
+}
+
+// readListedVgroup reads the file of a vgroup in the manifest. It returns errWrongBackup if the file is intact but differs.
+func (s *source) readListedVgroup(listed backup.PartSummary) (backup.PartSummary, error) {
+	path := s.dir.join(vgroupFileName(listed.Shard.Group))
+	stored, err := readVgroupFile(path)
+	if err == nil && !bytes.Equal(stored.Sum, listed.Sum) {
+		err = fmt.Errorf("%s: %w", path, errWrongBackup)
+	}
+	return stored, err
 }
 
 // groupReader reads the files of one vgroup. Its methods return the visitor's errors, and

@@ -26,6 +26,8 @@ type Origin struct {
 	Databases []string
 	backup.Rebuild
 	State *rebuild.State // nil without the recovery key
+
+	sealWarning string // see source.checkVgroupFiles
 }
 
 // ReadOrigin reads the manifest of a backup. from is as for Restore, but cannot be standard input.
@@ -72,6 +74,7 @@ func (t *Tool) ReadOrigin(from string, askKey func() (string, error)) (*Origin, 
 	o.State, err = t.unseal(in, key)
 	if err == nil {
 		o.Cluster, o.Taken = o.State.Cluster, o.State.Taken
+		o.sealWarning = in.sealWarning
 	}
 	return o, err
 }
@@ -109,6 +112,10 @@ func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
 		if err := t.client.SetSetting(ctx, name, settings[name]); err != nil {
 			return fmt.Errorf("restore the setting %s: %w", name, err)
 		}
+	}
+
+	if gaps != nil && o.sealWarning != "" { // hours may have passed since it was printed
+		return fmt.Errorf("%w\n%s", gaps, o.sealWarning)
 	}
 	return gaps
 }

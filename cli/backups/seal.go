@@ -20,7 +20,7 @@ import (
 // of the manifest. The manifest has the options of each database, and the hash of each vgroup's definitions.
 // Nothing authenticates the rows.
 //
-// Invariant: a seal is used only with its own manifest, or with a note that it is not bound to one.
+// Invariant: a seal is used only with its own manifest and vgroup files, or with a note that gives its date.
 
 // seal replaces the seal that came with the plan by one for m. A host of release 0.4.0 ignores the
 // parameters, and returns a seal that is not bound.
@@ -66,7 +66,33 @@ func (t *Tool) unseal(in *source, key string) (*rebuild.State, error) {
 	case !bytes.Equal(state.ManifestSum, in.manifest.Rebuild.ManifestSum):
 		return nil, fmt.Errorf("%w%s", errAltered, in.olderAdvice())
 	}
+
+	if err := in.checkVgroupFiles(state.Taken); err != nil {
+		return nil, err
+	}
+	if in.sealWarning != "" {
+		t.printf("%s", in.sealWarning)
+	}
 	return state, nil
+}
+
+// checkVgroupFiles fails if the manifest of s was copied from another backup, together with its seal. Rot never leaves a
+// file intact with another hash. An unreadable file may be rot or may hide such a copy, so it only sets s.sealWarning.
+// The reader of a stream makes its own check.
+func (s *source) checkVgroupFiles(sealed time.Time) error {
+	for _, listed := range s.vgroups {
+		_, err := s.readListedVgroup(listed)
+		if errors.Is(err, errWrongBackup) {
+			return fmt.Errorf("%w, so the backup was altered: find out who can write to it%s", err, s.olderAdvice())
+		}
+		if err != nil {
+			s.sealWarning = fmt.Sprintf("Warning: a damaged file hides whether the seal belongs to these rows. "+
+				"The accounts, passwords and settings are those of %s.\n"+
+				"If %s was taken later than that, it was altered, and may bring back dropped accounts and former passwords.",
+				sealed.Local().Format(time.DateTime), s.dir)
+		}
+	}
+	return nil
 }
 
 // olderAdvice names the backups that the operator can specify instead of s. Each line begins with a newline.
@@ -80,18 +106,38 @@ func (s *source) olderAdvice() (advice string) {
 		}
 	}
 
-	// The command may have named the backup itself, so its series can lie outside of the target.
 	path := s.dir.String()
-	parent, err := openTarget(filepath.Dir(path))
-	if err != nil {
-		return advice
-	}
-	defer parent.close()
-	all, _ := series(parent) // without the list, there is nothing to advise
+	all, release := s.ownSeries()
+	defer release()
 	if i := slices.IndexFunc(all, func(l location) bool { return l.String() == path }); i > 0 {
 		advice += fmt.Sprintf("\nThe next older backup, which lacks the later rows and changes of accounts, is %s", all[i-1])
 	}
 	return advice
+}
+
+// ownSeries returns the backups beside the directory of s, oldest first, or none if they cannot be listed.
+// They are readable until release is called.
+func (s *source) ownSeries() (all []location, release func()) {
+	// The command may have named the backup itself, so its series can lie outside of the target.
+	parent, err := openTarget(filepath.Dir(s.dir.String()))
+	if err != nil {
+		return nil, func() {}
+	}
+	all, _ = series(parent)
+	return all, parent.close
+}
+
+// hasSealedNeighbour reports whether a backup in the series of s, or the newest of another host, has a seal.
+func (s *source) hasSealedNeighbour() bool {
+	if s.stream != nil {
+		return false
+	}
+	all, release := s.ownSeries()
+	defer release()
+	return slices.ContainsFunc(append(all, s.others...), func(dir location) bool {
+		m, err := readManifest(dir)
+		return err == nil && m.IsSealed()
+	})
 }
 
 // hasManifest reports whether the manifest of s has this backup.Rebuild.ManifestSum.

@@ -39,6 +39,8 @@ type source struct {
 	vgroups   []backup.PartSummary // the wanted vgroups of a directory; nil for a stream
 	manifest  backup.Manifest      // of a stream, known only once it has been read
 	missing   []string             // data found missing from the chosen databases so far
+
+	sealWarning string // see checkVgroupFiles
 }
 
 // visitor receives a frame and the totals of its vgroup so far.

@@ -17,6 +17,7 @@ import (
 
 // RestoreUsers creates the users of a backup that the cluster lacks, with their grants. It never
 // changes an existing user, and it restores no rows. It calls askKey if it needs a recovery key and key is empty.
+// A nil askKey means that the operator accepts users that no key authenticates.
 func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func() (string, error)) error {
 	in, err := t.open(from, Selection{})
 	if err != nil {
@@ -33,7 +34,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func()
 		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"),
 			incompleteError(in.missing, "Try another backup."))
 	}
-	users, err := t.usersOf(in, key, askKey)
+	users, err := t.usersOf(ctx, in, key, askKey)
 	if err != nil {
 		return err
 	}
@@ -54,13 +55,20 @@ func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func()
 }
 
 // usersOf returns the users of a backup. If it has a recovery key, they are the ones that the key authenticates.
-func (t *Tool) usersOf(in *source, key string, askKey func() (string, error)) (_ []backup.User, err error) {
+func (t *Tool) usersOf(ctx context.Context, in *source, key string, askKey func() (string, error)) (_ []backup.User, err error) {
+	withoutKey := askKey == nil
 	if !in.manifest.IsSealed() {
-		if key != "" {
-			return nil, errors.New("the backup was taken without a recovery key, or was altered: " +
-				"only if no stranger could write to it, omit the key")
+		if !withoutKey {
+			if err := t.checkNoSealExpected(ctx, in, key); err != nil {
+				return nil, err
+			}
 		}
+		t.printf("Note: the backup has no seal, so its accounts are not authenticated. Check the names below, and SHOW GRANTS.")
 		return in.manifest.Users, nil
+	}
+
+	if withoutKey {
+		return nil, errors.New("the passwords in this backup are encrypted with a recovery key: omit --without-key")
 	}
 	if key == "" {
 		if key, err = askKey(); err != nil {
@@ -72,6 +80,22 @@ func (t *Tool) usersOf(in *source, key string, askKey func() (string, error)) (_
 		return nil, err
 	}
 	return rebuild.PlainUsers(state.Records.Users), nil
+}
+
+// checkNoSealExpected fails if the operator, the cluster or the series has a recovery key. A writer of the share may
+// then have removed the seal of in, in order to add an account.
+func (t *Tool) checkNoSealExpected(ctx context.Context, in *source, key string) error {
+	plan, err := t.requestPlan(ctx, nil) // the setting is readable only on the Unix socket
+	if err != nil {
+		return fmt.Errorf("check whether the cluster has a recovery key: %w", err)
+	}
+	clusterHasKey := backup.Manifest{Rebuild: plan.Rebuild}.IsSealed()
+
+	if key != "" || clusterHasKey || in.hasSealedNeighbour() {
+		return errors.New("the backup was taken without a recovery key, or was altered: " +
+			"only if no stranger could write to it, add --without-key" + in.olderAdvice())
+	}
+	return nil
 }
 
 // restoreUser creates one user, without the grants whose database is missing.

@@ -100,6 +100,7 @@ func restoreCommand() *cli.Command {
 				Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed",
 			},
 			recoveryKeyFlag("--users"),
+			&cli.BoolFlag{Name: "without-key", Usage: "with --users, accept accounts that no recovery key authenticates"},
 			&cli.StringFlag{
 				Name:  "from",
 				Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset",
@@ -148,6 +149,10 @@ func restoreCommand() *cli.Command {
 }
 
 func restoreUsers(c *cli.Context, tool *backups.Tool, from string) (err error) {
+	if c.Bool("without-key") {
+		return tool.RestoreUsers(c.Context, from, "", nil)
+	}
+
 	var key string
 	if c.IsSet("recovery-key") {
 		if key, err = readRecoveryKey(c); err != nil {

@@ -261,6 +261,43 @@ func TestRebuildRefusesAnAlteredBackup(t *testing.T) {
 	programs.Query(t, local, "DROP USER anna")
 }
 
+// A writer of the share copies an older manifest, whose seal matches it, over that of the newest backup.
+func TestRebuildWithAnOlderManifest(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE plant VGROUPS 1")
+	programs.Query(t, c, "CREATE TABLE plant.t (ts TIMESTAMP, n INT)")
+	programs.Query(t, c, "CREATE USER anna PASS 'first-Secret-1'")
+	key, share := newRecoveryKey(t, h), t.TempDir()
+	mustRunTnode(t, "backup", "-c", h.Conf, "--keep", "9", share)
+	programs.Query(t, c, "DROP USER anna")
+	programs.Query(t, c, "INSERT INTO plant.t VALUES (NOW, 1)")
+	mustRunTnode(t, "backup", "-c", h.Conf, "--keep", "9", share)
+	all, _ := filepath.Glob(filepath.Join(share, "0*"))
+	older := contentOf(t, filepath.Join(all[0], "whole"))
+	vtest.Must(t, os.WriteFile(filepath.Join(all[1], "whole"), older, 0o600))
+
+	checkTnodeFails(t, "the backup was altered", "restore", "-c", h.Conf, "--users", "--recovery-key", key, share)
+	burn(t, h)
+	command := []string{"init", "-c", h.Conf, "--from", share, "--recovery-key", key}
+	checkTnodeFails(t, "accounts, is "+all[0], command...)
+
+	// Without the vgroup's file, the alteration looks like rot. The rebuild succeeds, and names the date of the accounts.
+	vtest.Must(t, os.WriteFile(filepath.Join(all[1], "vgroup-2"), []byte("rot"), 0o600))
+	m, err := backup.DecodeManifest(older)
+	vtest.Must(t, err)
+	state, err := rebuild.Open(m.Rebuild.Sealed, string(contentOf(t, key)))
+	vtest.Must(t, err)
+	warning := "accounts, passwords and settings are those of " + state.Taken.Local().Format(time.DateTime)
+	expectExit(t, 0, warning, command)
+	local := startHost(t, h)
+	code, out := runTnode(t, command...)
+	if _, outcome, _ := strings.Cut(out, "Restored: "); code != 1 || !strings.Contains(outcome, warning) {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+	checkData(t, local, "SELECT n FROM plant.t", "[[1]]")
+}
+
 // The command stores a schedule only after its first backup, which must have that schedule anyway.
 func TestFirstBackupHasItsSchedule(t *testing.T) {
 	t.Setenv("RUN_AS_TNODE", "1") // each job starts this executable

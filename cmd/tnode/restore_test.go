@@ -98,6 +98,30 @@ func TestRecoveryKeyProtectsPasswordHashes(t *testing.T) {
 	checkTnodeFails(t, "or was altered", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
 }
 
+// An unsealed backup may be a sealed one, to which a writer of the share has added an account.
+func TestUnsealedUsersNeedConsent(t *testing.T) {
+	t.Parallel()
+	h, c := startWithThreeDays(t)
+	programs.Query(t, c, "CREATE USER anna PASS 'first-Secret-1'")
+	share := t.TempDir()
+	restore := []string{"restore", "-h", h.HTTP, "--users"}
+	mustRunTnode(t, "backup", "-h", h.HTTP, "--keep", "9", share)
+	unsealed, _ := filepath.Glob(filepath.Join(share, "0*"))
+	expectExit(t, 0, "not authenticated", append(restore, share))
+
+	newRecoveryKey(t, h)
+	checkTnodeFails(t, "add --without-key", append(restore, share)...)
+
+	// A new cluster has no key, but the series shows that the old one had.
+	mustRunTnode(t, "backup", "-h", h.HTTP, "--keep", "9", share)
+	fresh, onFresh := testhost.Single(t)
+	restore = []string{"restore", "-h", fresh.HTTP, "--users"}
+	checkTnodeFails(t, "add --without-key", append(restore, unsealed[0])...)
+	checkTnodeFails(t, "omit --without-key", append(restore, "--without-key", share)...)
+	expectExit(t, 0, "not authenticated", append(restore, "--without-key", unsealed[0]))
+	programs.Query(t, onFresh, "DROP USER anna")
+}
+
 func TestDatabaseOptionsSurviveShowCreateAndRestore(t *testing.T) {
 	t.Parallel()
 	_, a, _, c := testhost.Pair(t)
