@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -234,6 +235,27 @@ func TestWhichLockoutsRaiseAlarm(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLockedOutPipeDiscardsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newPair(t)
+		pipe := Key{"pipe_3f9c01d27ab4_85e0", "10.0.0.9", "d"}
+		view := a.config.View()
+		view.Users = slices.Insert(view.Users, 1, meta.User{Name: pipe.Account, Grants: []meta.Grant{{Database: "d", Replicate: true}}})
+		a.Stored(pipe, 1)
+		for range 20 {
+			a.LockedOut("", pipe.Address, "bad certificate")
+			time.Sleep(5 * time.Second)
+		}
+
+		if a.Arrivals()["d"].DiscardAge != status.Never {
+			t.Error("the rows of a pipe count as discarded")
+		}
+		if list := a.localList("root"); len(list) != 1 || list[0].Reason != "bad certificate" {
+			t.Errorf("got %v, want the pipe with its error", list)
+		}
+	})
 }
 
 func TestFormat(t *testing.T) {
