@@ -308,7 +308,7 @@ func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State) {
 	}
 	for _, p := range s.Records.Pipes {
 		fmt.Fprintf(w, "Pipe %s is stopped, because its sink may have newer rows: "+
-			"see tnode help sites/replication-operations#undo-and-restore-with-pipes\n", p.Name)
+			"see tnode help sites/replication-operations#rejoin-after-a-rebuild\n", p.Name)
 	}
 
 	for _, host := range slices.Sorted(maps.Keys(s.Host.Hosts)) {

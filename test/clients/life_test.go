@@ -235,11 +235,12 @@ func (l *life) burnAndRebuild() {
 	l.introduce(y.fqdn(), x)
 
 	// The office has no newer rows, so both copies can be merged.
-	merge := docs.Command(l.t, "reference/pipes.md#restored-databases", "ALTER DATABASE")
+	const rejoin = "sites/replication-operations.md#rejoin-after-a-rebuild"
+	merge := l.guide(rejoin, "ALTER DATABASE")
 	x.sql(merge)
 	x.sql(strings.Replace(merge, "plant", "history", 1))
 	for _, m := range []*machine{x, l.office} {
-		m.run(l.guide("sites/replication-operations.md#undo-and-restore-with-pipes", "tnode pipe start"))
+		m.run(l.guide(rejoin, "tnode pipe start"))
 	}
 }
 

@@ -88,7 +88,7 @@ func TestRestoredSourceIsRefusedByItsStandby(t *testing.T) {
 
 	c := startSite(t)
 	tnode(t, 0, "restore -h "+c.HTTP+" "+backup)
-	c.pipe(t, 1, "start -i p -t "+standby.Peer, "restored from a backup", "tnode pipe start -f", "REPLICATE 1")
+	c.pipe(t, 1, "start -i p -t "+standby.Peer, "restored from a backup", "pipes#restored-databases", "REPLICATE 1")
 	for _, db := range databases {
 		standby.AwaitCount(t, db, 70)
 		standby.Show(t, "SELECT DISTINCT k FROM "+db+".m1").Want(t, 1, "k=99")

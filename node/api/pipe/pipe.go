@@ -225,8 +225,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 }
 
 const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
-	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; " +
-	"then run tnode pipe start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
+	"To keep one cluster's data, on the other one stop writes, and replace the database with an empty one as the help describes. " +
 	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. " +
 	"See tnode help reference/pipes#restored-databases"
 
