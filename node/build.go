@@ -277,7 +277,7 @@ func (n *Node) buildServices() error {
 		DatabaseDefaults: func() []sql.Setting { return n.resolver.DatabaseDefaults(n.host.View()) },
 	})
 	n.clusterSettings.Audit = n.services.Access.AuditChange
-	n.schedule = schedule.NewRunner(n.host, c.Config, c.BackupSocket, n.log)
+	n.schedule = schedule.NewRunner(n.host, c.Config, c.BackupSocket, n.inviter().Fingerprint, n.log)
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
@@ -362,7 +362,13 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterSiteLinks(n.server, auth, n.services.Access, n.host.MeasureSiteLinks)
 	api.RegisterLeases(n.server, auth, n.services.Access, n.host.Lease)
 	api.RegisterSettings(n.server, auth, n.clusterSettings)
-	rebuilder := &rebuild.Service{Cluster: n.host, Offer: n.inviter().Offer, MaxWait: c.MaxRetryWaitTime, Awaited: c.AwaitsRebuild}
+	rebuilder := &rebuild.Service{
+		Cluster:     n.host,
+		Offer:       n.inviter().Offer,
+		MaxWait:     c.MaxRetryWaitTime,
+		Awaited:     c.AwaitsRebuild,
+		Fingerprint: n.inviter().Fingerprint,
+	}
 	api.RegisterBackups(n.server, auth, n.services.Backups, rebuilder, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.services.Engine) // after remote write, whose path has the same prefix

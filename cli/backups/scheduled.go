@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
@@ -82,7 +83,7 @@ func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location, clus
 			return fmt.Errorf("%s has %d backups, of which only %d would remain: choose the number with --keep", dir, len(all), j.Keep)
 		}
 	}
-	previous, complete := newestSince(dir, j.Due, cluster)
+	previous, complete := newestFor(j, dir, cluster)
 	if complete {
 		return nil
 	}
@@ -103,18 +104,20 @@ func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location, clus
 
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// newestSince returns the newest backup of a series, or zero unless it was taken of cluster between since and now.
-func newestSince(dir location, since time.Time, cluster id.Cluster) (path location, complete bool) {
+// newestFor returns the newest backup of a series, or zero unless it was taken of cluster between j.Due and now,
+// and has j.Fingerprint.
+func newestFor(j schedule.Job, dir location, cluster id.Cluster) (path location, complete bool) {
 	all, err := series(dir)
-	if err != nil || len(all) == 0 || since.IsZero() {
+	if err != nil || len(all) == 0 || j.Due.IsZero() {
 		return location{}, false
 	}
 	path = all[len(all)-1]
 	manifest, err := readManifest(path)
-	if err != nil || manifest.Taken.Before(since) || manifest.Taken.After(time.Now()) {
+	if err != nil || manifest.Taken.Before(j.Due) || manifest.Taken.After(time.Now()) {
 		return location{}, false
 	}
-	if isOfOtherCluster(manifest, cluster) {
+	saved := cmp.Or(manifest.Rebuild, &backup.Rebuild{})
+	if isOfOtherCluster(manifest, cluster) || saved.Fingerprint != j.Fingerprint {
 		return location{}, false
 	}
 	return path, len(manifest.Missing) == 0

@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -172,8 +175,12 @@ func TestMistakenNameCanBeDropped(t *testing.T) {
 	awaitListed(t, h, "example.com")
 
 	mustRunTnode(t, "init", "-c", h.Conf, "--set", "tlsNames=")
+	forget := []string{"settings", "-c", h.Conf, "certificateNames", "DEFAULT"}
+	expectExit(t, 0, "restart that host", forget)
+	awaitListed(t, h, "example.com")
+
 	restartHost(t, h)
-	mustRunTnode(t, "settings", "-c", h.Conf, "certificateNames", "DEFAULT")
+	mustRunTnode(t, forget...)
 	programs.Await(t, "ca.crt lacks the name", func() bool { return bytes.Equal(caOf(t, h), first) })
 }
 
@@ -244,6 +251,67 @@ func TestReplaceCAKeepsCollectors(t *testing.T) {
 	vtest.Must(t, handshake(h, "old.plant.test", []byte(after)))
 	if strings.Count(after, "BEGIN CERTIFICATE") != 1 {
 		t.Errorf("the collector still trusts the stolen CA:\n%s", after)
+	}
+}
+
+// serveBackupJobs does for h what tnoded-backup.socket does under systemd.
+func serveBackupJobs(t *testing.T, h *programs.Process) {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", filepath.Join(h.Dir, "backup.sock"))
+	vtest.Must(t, err)
+	var server sync.WaitGroup
+	t.Cleanup(func() {
+		listener.Close()
+		server.Wait()
+	})
+
+	server.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			_ = schedule.Serve(t.Context(), conn, conn, executeBackupJob) // the host repeats a job without a result
+			conn.Close()
+		}
+	})
+}
+
+func TestRebuildHasTheNewestCA(t *testing.T) {
+	t.Parallel()
+	h, stolen := startWithTLS(t)
+	serveBackupJobs(t, h)
+	key, dir := newRecoveryKey(t, h), t.TempDir()
+	nightly := `{"dir":"` + dir + `","at":"02:30","keep":14,"local_disk":true}`
+	vtest.Must(t, testhost.DialSocket(t, h).SetSetting(t.Context(), conf.BackupSchedule, nightly))
+	awaitJobs := func(n int) {
+		programs.Await(t, "the host's job ends", func() bool { return h.CountLog("scheduled backups are up to date") >= n })
+	}
+	awaitJobs(1)
+
+	// The last restart changes nothing, and must add no backup.
+	for i, step := range []struct {
+		change  func()
+		backups int
+	}{
+		{func() { replaceCA(t, h) }, 2},
+		{func() { mustRunTnode(t, "init", "-c", h.Conf, "--tls-names", "later.plant.test") }, 3},
+		{func() {}, 3},
+	} {
+		step.change()
+		restartHost(t, h)
+		awaitJobs(i + 2)
+		if all, _ := filepath.Glob(dir + "/*/0*"); len(all) != step.backups {
+			t.Fatalf("step %d: got %v, want %d backups", i, all, step.backups)
+		}
+	}
+
+	newest := caOf(t, h)
+	burn(t, h)
+	mustRunTnode(t, "init", "-c", h.Conf, "--from", dir, "--recovery-key", key)
+	h.Start()
+	awaitHandshake(t, h, "later.plant.test", func() []byte { return newest })
+	if handshake(h, "127.0.0.1", stolen) == nil {
+		t.Error("the rebuilt site uses the stolen CA")
 	}
 }
 

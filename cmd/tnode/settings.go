@@ -96,6 +96,12 @@ func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (
 		return withExitCode(err)
 	}
 
+	if forgetsNames {
+		fmt.Fprintln(c.App.Writer, "certificateNames is reset. Each host now adds the names with which it was started.\n"+
+			"If tnode settings still lists a former name, remove it from tlsNames wherever it is, restart that host, and repeat this command.")
+		return nil
+	}
+
 	shown := cmp.Or(key.Display(withUnit(name, value)), "the default")
 	fmt.Fprintf(c.App.Writer, "%s for all hosts: %s\n", key.Name, shown)
 	if key.AtStart {

@@ -22,6 +22,8 @@ type Service struct {
 	Offer   func() (invite.Offer, error)
 	MaxWait time.Duration // how long one change waits for the mnode's leader
 	Awaited bool          // conf.Config.AwaitsRebuild
+
+	Fingerprint func(*meta.View) string // of the Offer
 }
 
 // Save returns what a super user's backup of all databases holds besides them. If the cluster has a
@@ -30,7 +32,7 @@ type Service struct {
 // newSchedule, unless it is empty, is the schedule that will be stored once this backup has succeeded.
 func (s *Service) Save(manifestSum []byte, newSchedule string) (*backup.Rebuild, []backup.User, error) {
 	v := s.Cluster.View()
-	saved := &backup.Rebuild{Series: v.BackupSeries(), SessionSeed: v.SessionSeed()}
+	saved := &backup.Rebuild{Series: v.BackupSeries(), SessionSeed: v.SessionSeed(), Fingerprint: s.Fingerprint(v)}
 	users := PlainUsers(v.Users)
 	key := v.Setting(conf.RecoveryKey)
 	if key == "" {

@@ -37,6 +37,9 @@ type Job struct {
 	// Due is the scheduled time. If a complete backup has been taken since, the job only checks the
 	// target. Zero takes a backup in any case.
 	Due time.Time
+	// Fingerprint is the host's present backup.Rebuild.Fingerprint. A backup with another one does not count
+	// for Due, because a rebuild from it would bring back a replaced key, or lack a name.
+	Fingerprint string
 	// KeepOmitted is set for a command without --keep. The job then fails rather than shorten a series.
 	KeepOmitted bool
 }

@@ -30,6 +30,8 @@ type Runner struct {
 	Execute func(context.Context, Job) error // sets DataDir and runs the job
 	Log     *slog.Logger
 
+	Fingerprint func(*meta.View) string // see Job.Fingerprint
+
 	problem atomic.Pointer[string] // why backups fail; nil if they work
 }
 
@@ -42,7 +44,7 @@ type Host interface {
 }
 
 // NewRunner returns a Runner whose jobs back up h, once h serves. Job.Run describes socket.
-func NewRunner(h Host, c conf.Config, socket string, log *slog.Logger) *Runner {
+func NewRunner(h Host, c conf.Config, socket string, fingerprint func(*meta.View) string, log *slog.Logger) *Runner {
 	execute := func(ctx context.Context, j Job) error {
 		select {
 		case <-ctx.Done():
@@ -52,13 +54,14 @@ func NewRunner(h Host, c conf.Config, socket string, log *slog.Logger) *Runner {
 		j.DataDir = c.DataDir
 		return j.Run(ctx, socket, io.Discard)
 	}
-	return &Runner{View: h.View, Watch: h.Watch, Zone: cmp.Or(c.Zone, time.Local), Execute: execute, Log: log}
+	return &Runner{View: h.View, Watch: h.Watch, Zone: cmp.Or(c.Zone, time.Local), Execute: execute, Log: log, Fingerprint: fingerprint}
 }
 
 // trigger holds the values whose change starts a new job, and cancels the previous one.
 type trigger struct {
 	schedule    Schedule // zero if there is none
 	hasDatabase bool
+	fingerprint string
 }
 
 // Run follows the schedule. It returns nil when ctx ends.
@@ -87,7 +90,7 @@ func (r *Runner) trigger() trigger {
 	if err != nil { // unset; tnode backup schedule stores only valid values
 		return trigger{}
 	}
-	return trigger{s, len(v.Databases) > 0}
+	return trigger{s, len(v.Databases) > 0, r.Fingerprint(v)}
 }
 
 func (r *Runner) lastDue(s Schedule) time.Time { return s.lastDue(time.Now().In(r.Zone)) }
@@ -113,7 +116,8 @@ const slowJob = 20 * time.Hour
 // complete repeats a job until it succeeds. One failure is not reported, because a failover can cause it.
 func (r *Runner) complete(ctx context.Context, s Schedule) {
 	for failures := 0; ctx.Err() == nil; failures++ {
-		j := Job{Schedule: s, Series: r.View().BackupSeries(), Due: r.lastDue(s)}
+		v := r.View()
+		j := Job{Schedule: s, Series: v.BackupSeries(), Due: r.lastDue(s), Fingerprint: r.Fingerprint(v)}
 		if since := time.Unix(s.Since, 0); since.After(j.Due) && since.Before(time.Now()) {
 			j.Due = since
 		}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,11 +20,15 @@ import (
 
 const nightly = `{"dir":"/mnt/nas","at":"02:30","keep":14}`
 
+// byNames is a Runner.Fingerprint.
+func byNames(v *meta.View) string { return v.Setting(conf.CertificateNames) }
+
 func TestRunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // starts at midnight on January 1
 		v := &meta.View{Settings: map[string]meta.Setting{conf.BackupSchedule: {Value: nightly}}}
 		jobs, results := make(chan Job), make(chan error)
 		r := &Runner{View: func() *meta.View { return v }, Zone: time.UTC, Log: slog.New(slog.DiscardHandler)}
+		r.Fingerprint = byNames
 		r.Watch = func() <-chan struct{} { return nil }
 		r.Execute = func(ctx context.Context, j Job) error {
 			jobs <- j
@@ -93,7 +98,7 @@ func TestGoodBackupEndsTheBackoff(t *testing.T) {
 			View:    func() *meta.View { mu.Lock(); defer mu.Unlock(); return view },
 			Watch:   func() <-chan struct{} { mu.Lock(); defer mu.Unlock(); return changed },
 			Execute: func(context.Context, Job) error { mu.Lock(); defer mu.Unlock(); return failure },
-			Zone:    time.UTC, Log: slog.New(slog.DiscardHandler),
+			Zone:    time.UTC, Log: slog.New(slog.DiscardHandler), Fingerprint: byNames,
 		}
 		defer loop.Go(t.Context(), func(ctx context.Context) { _ = r.Run(ctx) })()
 		<-time.After(2 * time.Hour)
@@ -106,6 +111,36 @@ func TestGoodBackupEndsTheBackoff(t *testing.T) {
 		update(time.Now(), time.Now())
 		if got := r.Findings("dnode 1"); len(got) > 0 {
 			t.Errorf("after a good backup: %v", got)
+		}
+	})
+}
+
+// Another host can add a name, so this host does not restart.
+func TestNewFingerprintStartsOneJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var view atomic.Pointer[meta.View]
+		setNames := func(names string) {
+			view.Store(&meta.View{Settings: map[string]meta.Setting{conf.BackupSchedule: {Value: nightly}, conf.CertificateNames: {Value: names}}})
+		}
+		setNames("a")
+		changed := make(chan struct{})
+		var jobs []string
+		r := &Runner{View: view.Load, Zone: time.UTC, Log: slog.New(slog.DiscardHandler), Fingerprint: byNames}
+		r.Watch = func() <-chan struct{} { return changed }
+		r.Execute = func(_ context.Context, j Job) error {
+			jobs = append(jobs, j.Fingerprint)
+			return nil
+		}
+		defer loop.Go(t.Context(), func(ctx context.Context) { _ = r.Run(ctx) })()
+
+		for _, names := range []string{"a,b", "a,b"} {
+			synctest.Wait()
+			setNames(names)
+			changed <- struct{}{}
+		}
+		synctest.Wait()
+		if got := strings.Join(jobs, " "); got != "a a,b" {
+			t.Errorf("got jobs for %q, want one for each fingerprint", got)
 		}
 	})
 }
@@ -137,6 +172,7 @@ func TestNewScheduleIsDueAtOnce(t *testing.T) {
 		now := time.Now()
 		for since, want := range map[time.Duration]time.Duration{-time.Minute: -time.Minute, -30 * time.Hour: -12 * time.Hour, time.Hour: -12 * time.Hour} {
 			r := &Runner{View: func() *meta.View { return &meta.View{} }, Zone: time.UTC, Log: slog.New(slog.DiscardHandler)}
+			r.Fingerprint = byNames
 			var got time.Duration
 			r.Execute = func(_ context.Context, j Job) error {
 				got = j.Due.Sub(now)

@@ -14,7 +14,8 @@ func (o Overview) findCertificates(add addFinding) {
 			if why := whyRejected(standby.TLS, current.TLS); why != "" {
 				add(alarm.CertificatesDiffer, DnodeName(standby.Dnode),
 					"clients of "+DnodeName(current.Dnode)+" could not verify it after a failover: "+why,
-					"run tnode invite on the host that clients trust, run the printed command on the other, and restart that one; "+
+					"run tnode invite on the host with the right CA, which during a replacement is the new one; "+
+						"run the printed command on each other host, and restart it; "+
 						"with your own CA, see tnode help operate/tls-and-passwords")
 				break
 			}

@@ -2,6 +2,7 @@ package invite
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -173,7 +174,20 @@ func (s Server) Offer() (Offer, error) {
 	return o, err
 }
 
-func (s Server) addFiles(o *Offer, view *meta.View, config conf.Config) (err error) {
+// Fingerprint returns a hash of the enrolment key, the CA and the certificate names in this host's Offer,
+// or "" if it has none of them. It does not reveal the keys, and does no I/O.
+func (s Server) Fingerprint(view *meta.View) string {
+	o := Offer{}
+	s.addSecrets(&o, view, s.Config())
+	if len(o.Files) == 0 {
+		return ""
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "fingerprint %x %x %s", o.Files["enrolKey"], o.Files["tlsCAKey"], o.Names))
+	return hex.EncodeToString(sum[:])
+}
+
+// addSecrets sets the Files and Names of o that the host holds in memory.
+func (s Server) addSecrets(o *Offer, view *meta.View, config conf.Config) {
 	o.Files = map[string][]byte{}
 	if key := view.EnrolKey(s.Secrets.Enrol); key != (peer.Secret{}) {
 		o.Files["enrolKey"] = hex.AppendEncode(nil, key[:])
@@ -182,6 +196,10 @@ func (s Server) addFiles(o *Offer, view *meta.View, config conf.Config) (err err
 		o.Files["tlsCAKey"] = ca.PEM()
 		o.Names = names.Served(view, config)
 	}
+}
+
+func (s Server) addFiles(o *Offer, view *meta.View, config conf.Config) (err error) {
+	s.addSecrets(o, view, config)
 	if config.TLSClientCA != "" {
 		o.Files["tlsClientCA"], err = os.ReadFile(config.TLSClientCA)
 	}
