@@ -187,7 +187,7 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 		j.deleted = j.checkDeletions()
 	}
 
-	// Every round is followed by a pause; see restFactor.
+	// Without a pause, a trickle of late rows would keep a core busy.
 	j.earliest = time.Now().Add(passes.took + time.Duration(len(parts))*pollPerPart)
 	j.restUntil = j.earliest
 	if passes.took > 0 && !passes.backlog {

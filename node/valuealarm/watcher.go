@@ -19,8 +19,8 @@ const (
 	// maxCatchUp bounds the replay after a time in which no host has evaluated.
 	maxCatchUp = 10 * time.Minute
 
-	// After a pass, all watchers together rest restFactor times as long as they took. maxRest keeps the promise
-	// of an alert within 15 s.
+	// After a pass, a watcher rests restFactor times as long as it took, multiplied by the number of watchers.
+	// maxRest keeps the promise of an alert within 15 s.
 	restFactor = 40
 	minRest    = 2 * time.Second
 	maxRest    = 8 * time.Second

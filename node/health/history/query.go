@@ -111,7 +111,6 @@ func columnsOf(points []column, from, to time.Time, pointStep, step time.Duratio
 		previous = p
 	}
 
-	// The samples end before the range does, so the series ends with a gap.
 	if len(columns) > 0 && to.Sub(previous.at) > maxSpacing {
 		columns = append(columns, column{at: to})
 	}
