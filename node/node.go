@@ -428,9 +428,9 @@ func (n *Node) serve(ctx context.Context) error {
 // stops the network first instead, so that other hosts take over at once even if the rest is slow
 // to stop.
 func (n *Node) shutDown(ctx context.Context) {
-	// Without any status, the replicas have not been attached yet.
-	if statuses := n.groups.Statuses(); len(statuses) > 0 {
-		n.awaitsPeer = slices.ContainsFunc(statuses, func(s consensus.Status) bool { return s.PeerWait > 0 })
+	if n.awaitsPeer {
+		statuses := n.groups.Statuses() // none before the replicas are attached
+		n.awaitsPeer = len(statuses) == 0 || slices.ContainsFunc(statuses, func(s consensus.Status) bool { return s.PeerWait > 0 })
 	}
 
 	if ctx.Err() == nil {
