@@ -35,8 +35,8 @@ func TestSetLimit(t *testing.T) {
 	var lines strings.Builder
 	for age := range 150 {
 		at := time.Now().Add(-time.Duration(age) * 2 * time.Second).UnixMilli()
-		fmt.Fprintf(&lines, "tanks,tank=north level=%.1f %d\n", 94-float64(age)/8, at)
-		fmt.Fprintf(&lines, "tanks,tank=south level=%.1f %d\n", 60+5*math.Sin(float64(age)/10), at)
+		fmt.Fprintf(&lines, "tanks,host=gw1,tank=north level=%.1f %d\n", 94-float64(age)/8, at)
+		fmt.Fprintf(&lines, "tanks,host=gw1,tank=south level=%.1f %d\n", 60+5*math.Sin(float64(age)/10), at)
 	}
 	writeLines(t, c, "plant", lines.String())
 
@@ -64,8 +64,23 @@ func TestSetLimit(t *testing.T) {
 	p.press("Overview")
 	p.expect(".value-alarms", "tanks_level", "tank=north", "level=9")
 	p.capture("limit-overview")
-	p.press("tank=north")
-	p.expectLines("tank=north")
+	p.press("host=gw1, tank=north")
+	p.expectLines("host=gw1, tank=north")
+
+	// That link, like an alert's, names a generated table. A limit from it must outlast the gateway.
+	p.expect(".picker", "Generated names are not listed")
+	p.press("Limit: level")
+	p.MustElement("[name=limit]").MustInput("96")
+	p.MustElement("[name=alarm]").MustSelectAllText().MustInput("overflow")
+	p.expect("dialog", "host=gw1", "tank=north")
+	p.press("Set the limit")
+	p.expect("dialog", "The limit is set.")
+	p.capture("limit-from-link")
+	rules = programs.Column(t, programs.Query(t, c.Client, "SHOW ALARM RULES"), "sql")
+	expect.Equal(t, rules[0], "CREATE ALARM overflow ON plant.tanks WHEN level > 96 AND tank IN ('north') FOR 1m")
+	p.MustElement("dialog [value=tank]").MustClick()
+	p.expect("dialog", "WHEN `level` > 96 FOR 60s")
+	p.press("Close")
 
 	// An account without the history still sees the active period, and cannot drop the alarm.
 	p.MustEval(`() => localStorage.clear()`)

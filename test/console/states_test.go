@@ -55,7 +55,7 @@ func (p tab) expectHealthy() {
 
 func TestHostFailure(t *testing.T) {
 	r, p := startPair(t, rig.Options{})
-	p.expect("main", "No alarm is raised", "leads 2 of 2", "idle")
+	p.expect("main", "No cluster alarm is raised", "leads 2 of 2", "idle")
 	p.expect("main", "no alerts are sent; last test: never", "tnode backup schedule DIR")
 	p.capture("healthy")
 	p.press("History")

@@ -58,7 +58,7 @@ export function alarmCard(alarms) {
       hasManual ? html('p', null, alarmLink(code, `Help for ${code}`)) : note(`On a data host, tnode help ${code} explains this alarm.`));
   };
   return card('Alarms',
-    groups.length === 0 && note('No alarm is raised.'),
+    groups.length === 0 && note('No cluster alarm is raised.'),
     groups.slice(0, maxShownAlarms).map(item),
     groups.length > maxShownAlarms && note(`${groups.length - maxShownAlarms} more are not shown.`));
 }

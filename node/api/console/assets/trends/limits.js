@@ -10,6 +10,7 @@ import { parseView } from './view.js';
 
 const maxEvents = 5000;
 const maxNameLength = 64;
+const collectorTag = 'host'; // Telegraf's; an alarm that tests it misses the rows of a replaced gateway
 
 /** Returns the rows of SHOW ALARM RULES for a field. Each also has values, the numbers that it compares the field with. */
 async function rulesOf(source, field, signal) {
@@ -59,17 +60,26 @@ async function history(rules, tables, range, signal) {
     (SELECT ts, state, trend, tbname ${from(`ts >= ${start} AND ts < ${end}`)} ORDER BY ts LIMIT ${maxEvents})) ORDER BY k, t`, signal);
 }
 
-/** Opens the dialog that sets a limit on a field, for the series that pass filters. It calls onChange after a change. */
+/**
+ * Opens the dialog that sets a limit on a field. It offers each of filters, which must be a result of
+ * source.readableFilters, as a condition. It calls onChange after a change.
+ */
 export function openLimitDialog(source, field, filters, signal, onChange) {
   const input = (name, attributes) => html('input', { name, type: 'number', step: 'any', ...attributes });
   const labelled = (text, ...controls) => html('label', null, html('span', null, text), controls);
   const statement = html('code');
   const existing = html('div.stack');
   const outcome = html('div', { role: 'alert' });
-  const scope = [...filters].map(([tag, values]) => `${tag}=${values.join(', ')}`).join('; ') || `each series of ${source.table}`;
+  const choices = [...filters].map(([tag, values]) => {
+    const box = html('input', { type: 'checkbox', value: tag, checked: tag !== collectorTag });
+    return { tag, values, box };
+  });
+  const scope = choices.length > 0 ? ' that has the ticked tags' : '';
   const form = html('form.stack.limit', { oninput: () => update(statement, form.checkValidity() && statementOf(form)), onsubmit: create },
     html('h2', null, `Set a limit on ${field}`),
-    note(`It applies to ${scope}. The targets of tnode alerts get a message when it is passed.`),
+    note(`It applies to each series of ${source.table}${scope}. The targets of tnode alerts get a message when it is passed.`),
+    choices.map(({ tag, values, box }) => html('label.scope', null, box, `${tag}=${values.join(', ')}`,
+      tag === collectorTag && html('small.muted', null, 'changes when the collector is replaced'))),
     labelled('Raise an alarm', html('select', { name: 'side' }, html('option', { value: '>' }, 'above'), html('option', { value: '<' }, 'below')),
       input('limit', { required: true, autofocus: true, 'aria-label': 'Limit' })),
     labelled('after this many seconds', input('seconds', { min: 0, step: 1, value: 60, required: true })),
@@ -81,7 +91,8 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
 
   function statementOf({ elements: { side, limit, seconds, until, alarm } }) {
     const column = quoteName(source.column(field));
-    const series = [source.fieldCondition([field]), ...[...filters].map(([tag, values]) => source.tagCondition(tag, values))];
+    const ticked = choices.filter(({ box }) => box.checked);
+    const series = [source.fieldCondition([field]), ...ticked.map(({ tag, values }) => source.tagCondition(tag, values))];
     return [
       `CREATE ALARM ${quoteName(alarm.value)} ON ${source.from}`,
       `WHEN ${[`${column} ${side.value} ${limit.valueAsNumber}`, ...series].filter(Boolean).join(' AND ')}`,

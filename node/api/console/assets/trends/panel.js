@@ -76,13 +76,14 @@ export class Panel {
       const chart = await loadLines(this.source, { field, filters, counter, range, interval, now }, signal);
       const alarms = await loadAlarms(this.source, { field, range, tables: chart.lines.map((line) => line.table) }, signal)
         .catch((failure) => ({ limits: [], periods: [], failure }));
+      const readableFilters = await this.source.readableFilters(filters, signal);
       if (signal.aborted) return;
-      this.#filters = filters;
+      this.#filters = readableFilters;
       this.#plot.limits = this.#kind === 'number' && !counter ? alarms.limits : [];
       this.#plot.periods = alarms.periods.map(({ from, to }) => ({ from, to: Math.min(to, now) }));
       const lines = chart.lines.map((line) => ({ ...line, label: line.label || field, isBars: Boolean(counter?.period) }));
       update(this.#sql, chart.statements.map((statement) => [html('code', null, statement), this.#button('Open in Query', openInQuery)]));
-      const choices = [...filters].map(([tag, values]) => `${tag}=${format.list(values.toSorted(naturalOrder), 3)}`);
+      const choices = [...readableFilters].map(([tag, values]) => `${tag}=${format.list(values.toSorted(naturalOrder), 3)}`);
       this.#subtitle.textContent = [nameOf(this.source), counter?.label, ...choices].filter(Boolean).join(' · ');
       this.#showChart(lines.length > 0 ? { ...chart, counter } : undefined);
       if (lines.length > 0) this.#plot.show(lines, interval.ms);

@@ -242,6 +242,7 @@ export class Picker {
       limit: maxFilterValues,
       open: open && !this.#collapsed,
       hideIfEmpty: true,
+      emptyText: tag === 'tbname' ? 'Generated names are not listed. Clear this one to choose by tags.' : undefined,
       load: async (search, signal) => (await source.listValues(tag, this.#view, search, signal)).map(plainItem),
       choose: (values) => {
         const filters = new Map(this.#view.filters).set(tag, values);

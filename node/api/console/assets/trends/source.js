@@ -189,6 +189,23 @@ class Source {
     return filters;
   }
 
+  /**
+   * Replaces a filter on generated table names, as in the link of an alert, with filters on the tags that all of
+   * those series have. The result may match more series, but never fewer.
+   */
+  async readableFilters(filters, signal) {
+    const tables = filters.get('tbname') ?? [];
+    if (!tables.some((table) => generatedName.test(table))) return filters;
+
+    const items = ['tbname', ...this.tagColumns].join(', ');
+    const found = await rows(`SELECT TAGS ${items} FROM ${this.from} ${where(this.tagCondition('tbname', tables))}`, signal);
+    const series = found.map(([, ...values]) => ({ tags: this.tagsOf(values) }));
+    const common = series.flatMap(identifyingTags).filter((name) => series.every(({ tags }) => tags.has(name)));
+
+    const readable = new Map(common.map((name) => [name, [...new Set(series.map(({ tags }) => tags.get(name)))]]));
+    return new Map([...readable, ...[...filters].filter(([name]) => name !== 'tbname')]);
+  }
+
   /** Returns the tags of the fields. The name of a child table counts as the tag tbname. */
   async listTags(fields, signal) {
     if (this.#jsonTag) return [...await this.jsonKeys(false, signal), 'tbname'];
