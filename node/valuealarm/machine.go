@@ -14,7 +14,8 @@ import (
 //	                      │ └── WHEN fails ───┘                            │
 //	                      └────────── WHEN fails, and UNTIL holds ─────────┘
 //
-// With SILENT, each row leads to pending instead of normal, and so starts FOR again.
+// With SILENT, each row leads to pending instead of normal, and so starts FOR again. CLEAR ALARM with WHERE leads
+// to retired from every phase.
 
 // A phase is a state of the diagram. An event is named after the phase that it enters.
 type phase string

@@ -30,6 +30,7 @@ func TestMachine(t *testing.T) {
 		"the series was dropped":   {start: state{raised, 10}, want: "cleared 99"},
 		"CLEAR lasts until a row":  {levels: "110 97 150 97", retirements: []int64{120}, want: "raised 110, retired 120, raised 150"},
 		"silence":                  {timing: silent, levels: "90 1 110 1 180 1", want: "raised 140, cleared 180"},
+		"CLEAR before it is due":   {timing: silent, levels: "110 1", retirements: []int64{120}, want: "retired 120"},
 		"silence goes on":          {timing: silent, start: state{raised, 50}, levels: "20 1"},
 		"an outage is no silence":  {timing: withOutage, levels: "110 1", want: "raised 170"},
 	} {

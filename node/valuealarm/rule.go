@@ -91,6 +91,8 @@ func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
 		in = input{Column: fields[field], tag: noTag}
 	} else if in.tag >= 0 {
 		in.Column = r.tags[in.tag]
+	} else if ref.Name == "silent" {
+		return 0, sql.Column{}, invalid("SILENT takes no condition and needs FOR, as in WHEN SILENT FOR 15m: it watches all series")
 	} else {
 		return 0, sql.Column{}, meta.Errorf(errcode.ColumnName, "Invalid column name: %s is no field or tag: see DESCRIBE %s", ref, u.Table)
 	}

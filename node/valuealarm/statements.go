@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/query/show"
@@ -28,7 +29,7 @@ import (
 
 // This file runs the statements about alarms. Any host runs them.
 
-// maxListed bounds the series in the result of a statement.
+// maxListed bounds the series in the result of a statement, and those that CLEAR ALARM selects.
 const maxListed = 10_000
 
 // runCreate stores an alarm, and lists the series that it ignores.
@@ -135,7 +136,8 @@ func (s *Service) runDrop(ctx context.Context, c query.Call, q *sql.DropAlarm) (
 	return &query.Result{}, nil
 }
 
-// runClear retires the raised series that match, and returns their number.
+// runClear retires the series that match, and returns their number. Without WHERE it retires only the raised series:
+// a retired series is not watched until its next row, so a healthy sensor could otherwise die unnoticed.
 func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm) (*query.Result, error) {
 	c.Release() // it runs statements
 	a, err := s.authorize(ctx, c.Session, q, q.Name)
@@ -151,18 +153,59 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 		return nil, invalid("CLEAR ALARM selects series by their tags, but %s is a field: see SHOW VALUE ALARMS", field)
 	}
 
-	matches := map[string]bool{}
-	names := []sql.Item{{Expr: &sql.Ref{Name: "tbname"}}}
-	selection := sql.Select{Tags: true, Items: names, From: &sql.Source{Table: a.Table}, Where: q.Where}
-	if err := s.query(ctx, selection.String(), func(row []sql.Value) { matches[row[0].Text] = true }); err != nil {
+	reason := "CLEAR ALARM by " + c.Session.User
+	if q.Where == nil {
+		ended, err := s.end(ctx, a, retired, reason, func(string) bool { return true })
+		return &query.Result{Affected: int64(len(ended))}, err
+	}
+
+	labels, err := s.labelsOf(ctx, t, q.Where)
+	if err != nil {
 		return nil, err
 	}
-	cleared, err := s.end(ctx, a, retired, "CLEAR ALARM by "+c.Session.User, func(child string) bool { return matches[child] })
-	return &query.Result{Affected: int64(cleared)}, err
+	ended, err := s.end(ctx, a, retired, reason, func(child string) bool { return labels[child] != "" })
+	if err != nil {
+		return nil, err
+	}
+
+	// The other series have not caused an alert, so they need none now.
+	result := &query.Result{Affected: int64(len(labels))}
+	for _, end := range ended {
+		delete(labels, end.child)
+	}
+	var rows []ingest.TableRows
+	retirement := change{
+		state:   state{retired, s.now()},
+		alarm:   a.Name,
+		source:  a.Table.String(),
+		created: a.Created.UnixNano(),
+		reading: reason,
+	}
+	for child, label := range labels {
+		retirement.child, retirement.series = child, label
+		rows = append(rows, retirement.row())
+	}
+	return result, s.write(ctx, rows)
 }
 
-// end writes a change to p for the raised series of an alarm that match, and returns their number.
-func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string, matches func(child string) bool) (int, error) {
+// labelsOf returns the labels of the series that CLEAR ALARM selects with a condition on tags, by child table.
+func (s *Service) labelsOf(ctx context.Context, t table, condition sql.Expr) (map[string]string, error) {
+	labels := map[string]string{}
+	return labels, s.withReader(ctx, t, func(r *reader) error {
+		all, err := r.seriesBefore(ctx, "("+condition.String()+")", s.now())
+		if len(all) > maxListed {
+			return invalid("CLEAR ALARM selects %d series, at most %d: narrow its WHERE, or omit it to clear the raised series",
+				len(all), maxListed)
+		}
+		for child, series := range all {
+			labels[child] = r.label(series)
+		}
+		return err
+	})
+}
+
+// end writes a change to p for the raised series of an alarm that match, and returns the changes.
+func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string, matches func(child string) bool) ([]change, error) {
 	n := &news{urgent: true}
 	now := s.now()
 	err := s.eachRaised(ctx, sourceIs(a.Table)+" AND alarm = "+text(a.Name).SQL(), func(c change) {
@@ -172,14 +215,14 @@ func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string,
 		}
 	})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 
 	rows := s.outboxRows(n)
 	for _, c := range n.ends {
 		rows = append(rows, c.row())
 	}
-	return len(n.ends), s.write(ctx, rows)
+	return n.ends, s.write(ctx, rows)
 }
 
 // eachRaised visits the start of each alarm that has not ended. filter is as for lastChanges.

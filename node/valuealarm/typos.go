@@ -1,6 +1,7 @@
 package valuealarm
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -14,6 +15,10 @@ import (
 func checkForTypos(q *sql.CreateAlarm, schema route.Schema) error {
 	if comparesWithNull(q.When) || comparesWithNull(q.Until) {
 		return invalid("a comparison with NULL is never true: use IS NULL or IS NOT NULL")
+	}
+	if field := cmp.Or(textComparedWithNumber(q.When, schema), textComparedWithNumber(q.Until, schema)); field != "" {
+		return invalid("%[1]s is a text field, but is compared with a number: compare it with a text in single quotes, "+
+			"or use CAST(%[1]s AS DOUBLE) if it holds numbers", quoteName(field))
 	}
 	if q.Until == nil {
 		return nil
@@ -71,6 +76,40 @@ func comparesWithNull(condition sql.Expr) (found bool) {
 		return !found
 	})
 	return found
+}
+
+// textComparedWithNumber returns the first text field that a condition compares with a number, or "". It ignores tags,
+// because a collector stores even the 3 of tank=3 as a text. The condition may be nil.
+func textComparedWithNumber(condition sql.Expr, schema route.Schema) (name string) {
+	isNumber := func(e sql.Expr) bool {
+		literal, ok := e.(*sql.Literal)
+		return ok && literal.Value.Type.Numeric()
+	}
+	check := func(operand sql.Expr, others ...sql.Expr) {
+		ref, ok := operand.(*sql.Ref)
+		isText := ok && slices.ContainsFunc(schema.Columns, func(c sql.Column) bool {
+			return c.Name == ref.Name && c.Type.Storage() == sql.StoreBytes
+		})
+		if isText && slices.ContainsFunc(others, isNumber) {
+			name = cmp.Or(name, ref.Name)
+		}
+	}
+
+	sql.Walk(condition, func(e sql.Expr) bool {
+		switch x := e.(type) {
+		case *sql.Binary:
+			if expr.IsComparison(x.Op) {
+				check(x.X, x.Y)
+				check(x.Y, x.X)
+			}
+		case *sql.Between:
+			check(x.X, x.Low, x.High)
+		case *sql.In:
+			check(x.X, x.List...)
+		}
+		return true
+	})
+	return name
 }
 
 // firstField returns the first name in a condition that is a column of schema, and not a tag, or "". The condition may be nil.

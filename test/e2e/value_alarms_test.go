@@ -187,11 +187,30 @@ func TestSilenceExcludesOutage(t *testing.T) {
 	expect.Equal(t, len(s.query("SHOW VALUE ALARMS").Data), 0)
 }
 
+// A sensor is removed and retired at once. Another one dies after a CLEAR ALARM that has not named it.
+func TestRetireBeforeAlarmIsRaised(t *testing.T) {
+	t.Parallel()
+	s := startAlarmSite(t, 1)
+	s.write("tanks,tank=removed level=1")
+	s.write("tanks,tank=dying level=1")
+	s.query("CREATE ALARM dead_probe ON plant.tanks WHEN SILENT FOR 15s")
+	s.query("CLEAR ALARM dead_probe WHERE tank = 'removed' OR tank = 'unknown'")
+	s.query("CLEAR ALARM dead_probe")
+
+	s.awaitAlert("raised: dead_probe tank=dying")
+	programs.AwaitCell(t, s.Client, "SHOW VALUE ALARMS", "series", "tank=dying")
+	expect.Equal(t, s.history("dead_probe"), "tank=dying raised; tank=removed retired")
+	s.expectAlerts(0, "removed")
+
+	s.write("tanks,tank=removed level=1")
+	s.awaitAlert("raised: dead_probe tank=removed")
+}
+
 // TestValueAlarms runs the guide's statements, and then the rules of the reference.
 func TestValueAlarms(t *testing.T) {
 	t.Parallel()
 	s := startAlarmSite(t, 1)
-	s.write("tanks,tank=calm level=40", aged("tanks,tank=gone level=99", 30*24*time.Hour),
+	s.write(`tanks,tank=calm level=40,state="ok"`, aged("tanks,tank=gone level=99", 30*24*time.Hour),
 		aged("tanks,tank=north level=94.2", 10*time.Minute), aged("tanks,tank=north level=10", -time.Hour),
 		aged("pumps,area=north,pump=1 running=t", time.Hour), aged("pumps,area=north,pump=1 flow=0.5", 40*time.Second),
 		aged("pumps,area=south,pump=2 running=t,flow=0", time.Hour))
@@ -226,8 +245,10 @@ func TestValueAlarms(t *testing.T) {
 		for condition, words := range map[string]string{
 			"levle > 90": "levle is no field", "level > 90 UNTIL levle < 85": "levle is no field", "AVG(level) > 90": "avg",
 			"tank = 'north'": "reads no field", `"level" > 90`: "double quotes", "level > 'high'": "high", "_ts < NOW": "no field",
-			"level > RAND()": "cannot use", "level > 1 UNTIL tank": "no condition", "SILENT": "no field", "level > 1 FOR 5": "unit",
+			"level > RAND()": "cannot use", "level > 1 UNTIL tank": "no condition", "SILENT": "needs for", "level > 1 FOR 5": "unit",
 			"level > 90 UNTIL level > 85": "same side", "level <> NULL": "never true", "level > 90 UNTIL 1 = 0": "reads no field",
+			"state > 5": "text field", "-5 < state": "text field", "state IN (1, 2)": "text field", "state BETWEEN 1 AND 2": "text field",
+			"level > 1 UNTIL state = 0": "text field", "SILENT AND tank = 'north' FOR 1m": "takes no condition",
 		} {
 			_, err := s.Client.Query(t.Context(), "CREATE ALARM wrong ON plant.tanks WHEN "+condition)
 			if !strings.Contains(strings.ToLower(fmt.Sprint(err)), words) {
@@ -235,6 +256,9 @@ func TestValueAlarms(t *testing.T) {
 			}
 		}
 	})
+
+	s.query("CREATE ALARM advised ON plant.tanks WHEN CAST(state AS DOUBLE) > 5 OR state = 'bad'")
+	s.query("DROP ALARM advised")
 
 	// The rest of the guide.
 	for _, statement := range guide[3:] {
