@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -40,9 +42,27 @@ func (r *restoreState) createAlarm(ctx context.Context, text string) error {
 	}
 
 	q.IfNotExists = true
-	if _, err := r.tool.client.Query(ctx, q.String()); err != nil {
+	_, err = r.tool.client.Query(ctx, q.String())
+	if isUnfitAlarm(err) {
+		r.tool.printf("Alarm %s was not restored: %v\nIf you still need it, remove the cause, and run %s", q.Name, err, text)
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	r.tool.printf("Alarm %s is in place.", q.Name)
 	return nil
+}
+
+// isUnfitAlarm reports whether CREATE ALARM has failed because the alarm does not fit its table, as after DROP COLUMN.
+// A backup includes such alarms. They do not make a restore incomplete, because repeating it would change nothing.
+func isUnfitAlarm(err error) bool {
+	var refusal *client.Error
+	return errors.As(err, &refusal) && slices.Contains(unfitAlarmCodes, refusal.Code)
+}
+
+// unfitAlarmCodes are the errors for a database, table or column that is missing, or that has got another type.
+var unfitAlarmCodes = []int{
+	errcode.NoDatabase, errcode.NoTable, errcode.ColumnName,
+	errcode.Invalid, errcode.ValueType, errcode.Operand, errcode.ArgumentType,
 }

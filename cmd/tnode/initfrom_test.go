@@ -93,6 +93,9 @@ func TestRebuildPair(t *testing.T) {
 		"CREATE STABLE plant.pumps (ts TIMESTAMP, v DOUBLE) TAGS (n INT)", "INSERT INTO plant.p USING plant.pumps TAGS (1) VALUES (NOW, 2.5)",
 		"CREATE STREAM hourly INTO history.pumps AS SELECT _wstart, AVG(v) AS v FROM plant.pumps PARTITION BY tbname INTERVAL(1h)",
 		"CREATE ALARM fast ON plant.pumps WHEN v > 2 SINCE '2026-01-02T03:04:05Z'",
+		"CREATE TABLE plant.old (ts TIMESTAMP, v INT)", "CREATE ALARM no_table ON plant.old WHEN v > 1", "DROP TABLE plant.old",
+		"CREATE TABLE plant.oven (ts TIMESTAMP, v INT, w INT)", "CREATE ALARM no_column ON plant.oven WHEN w > 1",
+		"ALTER TABLE plant.oven DROP COLUMN w",
 		"CREATE USER chief PASS 'first-Secret-1'", "ALTER USER chief SUPER 1",
 		"CREATE USER display PASS 'second-Secret-1' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
 		"CREATE PIPE office WITH SINK ('sink.node-urls'='127.0.0.1:1', 'sink.password'='sink-Secret-1')",
@@ -149,6 +152,11 @@ func TestRebuildPair(t *testing.T) {
 	checkWriteIsPostponed()
 	programs.Query(t, local, "DROP DATABASE plant")
 	out := mustRunTnode(t, command...)
+	for _, words := range []string{"w is no field", "run CREATE ALARM no_column", "run CREATE ALARM no_table"} {
+		if !strings.Contains(out, words) {
+			t.Errorf("the output lacks %q:\n%s", words, out)
+		}
+	}
 	checkTnodeFails(t, "this host is already in cluster", command...)
 	if _, err := local.PostOnce(t.Context(), "/api/v1/rebuild", []byte("{}")); err == nil {
 		t.Error("accounts can be restored after the rebuild")
