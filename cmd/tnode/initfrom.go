@@ -283,7 +283,8 @@ func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
 	if o.State == nil {
 		fmt.Fprintln(w, "The databases are restored. Run tnode password, and the steps that tnode doctor lists.")
 		if len(o.Sealed) == 0 {
-			fmt.Fprintf(w, "Only if no stranger could write to the backup, restore its accounts: tnode restore --users --without-key %s\n", o.Path)
+			fmt.Fprintf(w, "Only if no stranger could write to the backup, restore its accounts: "+
+				"tnode restore --users --without-key %s\n", o.Path)
 		}
 	} else {
 		adviseOnState(w, d.config, o.State)

@@ -88,7 +88,8 @@ func salvage(c *cli.Context, config conf.Config, file *os.File) (failed []error,
 		fmt.Fprintf(out, "Not saved, because its database was dropped or split: %s\n", dir)
 	}
 	for _, name := range result.Dropped {
-		fmt.Fprintf(out, "Database %s was dropped or split. Its former rows are saved under that name; restore --as gives them another.\n", name)
+		fmt.Fprintf(out, "Database %s was dropped or split. Its former rows are saved under that name; "+
+			"restore --as gives them another.\n", name)
 	}
 	fmt.Fprintf(out, "To add the rows that the cluster lacks: tnode restore --merge %s\n", file.Name())
 	return result.Failed, nil

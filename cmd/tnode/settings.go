@@ -98,7 +98,8 @@ func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (
 
 	if forgetsNames {
 		fmt.Fprintln(c.App.Writer, "certificateNames is reset. Each host now adds the names with which it was started.\n"+
-			"If tnode settings still lists a former name, remove it from tlsNames wherever it is, restart that host, and repeat this command.")
+			"If tnode settings still lists a former name, remove it from tlsNames wherever it is, "+
+			"restart that host, and repeat this command.")
 		return nil
 	}
 
