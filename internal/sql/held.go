@@ -30,6 +30,7 @@ func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) (err error) {
 			err = UnsupportedUse("HELD_AVG with a condition on the column "+r.Name+" in WHERE",
 				"the previous value would be held through the excluded time. "+
 					"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0)) / HELD_AVG(kw > 5). "+
+					"A stream stores both means, and the query divides them. "+
 					"To skip bad readings, and hold the last good one, write WHERE IF(quality = 'good', kw, NULL) IS NOT NULL")
 		}
 		test, isTest := e.(*IsNull)

@@ -186,6 +186,8 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 				return sql.UnsupportedInStream("HELD_AVG within an expression",
 					"select it by itself, and compute the rest when you query the target")
 			}
+		case f.Name == previousHeld:
+			return sql.UnsupportedInStream("PREV_HELD", "select HELD_AVG with MIN and MAX, which then include that value")
 		case f.Interpolates && len(e.Args) > 0:
 			d.interpolated = append(d.interpolated, interpolation{e.Args[0], item})
 		}

@@ -54,7 +54,7 @@
 // # Invariants
 //
 //   - U1. Once writes stop, each closed window within KEEP equals the result of the query, except under U2.
-//     HELD_AVG also sees the values that only the target still has (held.go), and MIN and MAX enclose it (extremes.go).
+//     HELD_AVG also sees the values that only the target still has (held.go). MIN and MAX include the held value (extremes.go).
 //   - U2. Fewer values never replace more, unless a DELETE with a start time covers part of the window
 //     (rule.go). A result carries its counts in ordinary columns, so code that copies rows needs no guard.
 //   - U3. A window that starts before KEEP is frozen: it is neither written nor removed. NULL replaces no tag.

@@ -1,21 +1,25 @@
 package rollup
 
 import (
+	"context"
 	"math"
+	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
-// This file keeps a held mean between the minimum and the maximum that are stored beside it. MIN and MAX see only
-// the rows of a window, whereas the mean also has the value from before. For an oven that is set to 220 on Monday,
+// This file extends MIN and MAX beside a held mean: they include the value from before the window, if that value is held
+// for any time within it. The query's MIN and MAX see only the window's rows. For an oven that is set to 220 on Monday,
 // and to 20 on Wednesday at 18:00:
 //
-//	ts         mean  MAX of the rows  stored maximum
-//	Tuesday    220   NULL             220
-//	Wednesday  170   20               220
-//
-// An extreme that already encloses the mean stays, so that of a polled device is one of the window's own readings.
+//	ts         mean  MAX of the rows  PREV_HELD  stored maximum
+//	Tuesday    220   NULL             220        220
+//	Wednesday  170   20               220        220
+
+// previousHeld is the name of the function PREV_HELD.
+const previousHeld = "prev_held"
 
 // An extreme is a column with MIN or MAX of a numeric field that has a held mean.
 type extreme struct {
@@ -41,42 +45,40 @@ func (l *layout) extremesOf(p *projection, value sql.Expr) (found []extreme) {
 	return found
 }
 
-// encloseMeans calls encloseMean for each new result.
-func (c *comparison) encloseMeans() {
-	if len(c.pr.holds) == 0 {
-		return
+// collectWithExtremes returns the results of pr for the rows that pass where. Their extremes include the held values.
+func (p *pass) collectWithExtremes(ctx context.Context, m *alloc.Allocator, pr *projection, where sql.Expr) (windowRows, error) {
+	// The query has one more column for each hold with extremes. The target does not store those columns.
+	holds := slices.DeleteFunc(slices.Clone(pr.holds), func(h hold) bool { return len(h.extremes) == 0 })
+	columns := slices.Clone(pr.columns)
+	for _, h := range holds {
+		mean := sql.HeldCall(pr.columns[h.mean].expr)
+		columns = append(columns, column{expr: &sql.Call{Name: previousHeld, Args: mean.Args}})
 	}
-	for _, windows := range c.results {
+	rows, err := p.collect(ctx, m, p.windowed(columns, where))
+	if err != nil {
+		return nil, err
+	}
+
+	width := len(pr.columns)
+	for _, windows := range rows {
 		for start, row := range windows {
-			before := windows[c.window(start-1).From]
-			for _, h := range c.pr.holds {
-				previous := row[h.mean]
-				if hasValue(before, h.last) {
-					previous = before[h.last]
-				} else if hasValue(before, h.mean) { // a window without values has the held value as its mean
-					previous = before[h.mean]
+			for i, h := range holds {
+				if previous := row[width+i]; !previous.IsNull() {
+					h.extendExtremes(row, previous.Float)
 				}
-				h.encloseMean(row, expr.HeldValue(previous))
 			}
+			windows[start] = row[:width]
 		}
 	}
+	return rows, nil
 }
 
-// encloseMean corrects the extremes of row that its mean exceeds. Only previous, the value that is held at the start
-// of the window, can have moved the mean there.
-func (h hold) encloseMean(row []sql.Value, previous float64) {
-	if !hasValue(row, h.mean) {
-		return
-	}
-	mean := row[h.mean].Float
-	roundingError := 1e-9 * math.Abs(mean)
+// extendExtremes makes the extremes of row include a held value.
+func (h hold) extendExtremes(row []sql.Value, held float64) {
 	for _, e := range h.extremes {
 		own := row[e.column]
-		switch {
-		case own.IsNull():
-			row[e.column] = e.valueOf(mean)
-		case e.sign*(mean-expr.HeldValue(own)) > roundingError:
-			row[e.column] = e.valueOf(e.sign * max(e.sign*mean, e.sign*previous))
+		if own.IsNull() || e.sign*held > e.sign*expr.HeldValue(own) {
+			row[e.column] = e.valueOf(held)
 		}
 	}
 }

@@ -129,7 +129,9 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 			if row := c.results[name][w.From]; hasValue(row, h.mean) {
 				if first, ok := firstTimes[name]; ok {
 					row[h.mean].Float = meanWithLead(row[h.mean].Float, held, first, w.From, min(w.To, c.precision.Of(c.service.Now())))
-					h.encloseMean(row, held.Value) // encloseMeans would not find the lost value among the results
+					if w.From < min(first, held.Until) {
+						h.extendExtremes(row, held.Value)
+					}
 				}
 				break
 			}
@@ -144,6 +146,7 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 				row := c.results.row(c.memory, name, w.From, len(c.pr.columns))
 				c.pr.setWindow(row, w)
 				row[h.mean] = sql.Value{Type: sql.TypeDouble, Float: held.Value}
+				h.extendExtremes(row, held.Value)
 			}
 		}
 	}
@@ -243,8 +246,8 @@ func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored
 	return false, nil
 }
 
-// checkNext compares the held means of a window that the pass does not write. If one differs, it adds the
-// window to p.stale. If the window has no value of its own, it also adds the following ones.
+// checkNext compares the held means and their extremes in a window that the pass does not write. If one differs, it adds
+// the window to p.stale. If the window has no value of its own, it also adds the following ones.
 func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored []sql.Value, window block.Range) error {
 	// A missing row counts as one of NULLs, so that a result that appears or vanishes is a difference.
 	if row == nil {
@@ -257,7 +260,8 @@ func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored 
 	}
 
 	for _, h := range pr.holds {
-		if row[h.mean] == stored[h.mean] {
+		differs := func(e extreme) bool { return row[e.column] != stored[e.column] }
+		if row[h.mean] == stored[h.mean] && !slices.ContainsFunc(h.extremes, differs) {
 			continue
 		}
 		stale := window

@@ -131,44 +131,52 @@ func (r *heldRun) killHost() {
 
 func (r *heldRun) recreate() {
 	r.exec("DROP STREAM IF EXISTS held")
-	r.exec("CREATE STREAM held INTO h.* AS SELECT _wstart, HELD_AVG(*, 366d) FROM d.* PARTITION BY tbname INTERVAL(24h)")
+	r.exec("CREATE STREAM held INTO h.* AS SELECT _wstart, HELD_AVG(*, 366d), MIN(*), MAX(*) FROM d.*" +
+		" PARTITION BY tbname INTERVAL(24h)")
 }
 
-// means returns the mean of each table and day from firstDay on.
-func (r *heldRun) means(firstDay int) map[windowKey]float64 {
-	means := map[windowKey]float64{}
+func meanOf(minutes []float64) float64 {
+	sum := 0.0
+	for _, v := range minutes {
+		sum += v
+	}
+	return sum / float64(len(minutes))
+}
+
+// summaries applies summarize to the values of the minutes of each table and day, from firstDay on.
+func (r *heldRun) summaries(firstDay int, summarize func([]float64) float64) map[windowKey]float64 {
+	results := map[windowKey]float64{}
 	for table, values := range r.values {
 		held := -1
 		for day := range heldDays {
-			sum, minutes := 0, 0
+			var minutes []float64
 			for minute := 1440 * day; minute < 1440*(day+1); minute++ {
 				if v, ok := values[minute]; ok && v >= 0 {
 					held = v
 				}
 				if held >= 0 {
-					sum += held
-					minutes++
+					minutes = append(minutes, float64(held))
 				}
 			}
-			if minutes > 0 && day >= firstDay {
-				means[windowKey{table: table, start: r.millis(1440 * day)}] = float64(sum) / float64(minutes)
+			if len(minutes) > 0 && day >= firstDay {
+				results[windowKey{table: table, start: r.millis(1440 * day)}] = summarize(minutes)
 			}
 		}
 	}
-	return means
+	return results
 }
 
-// compare checks a query of tbname, the start of a window and its mean. It adds the time range and clauses.
-func (r *heldRun) compare(query string, firstDay int, clauses string) {
+// compare checks a query of tbname, the start of a window and its summary. It adds the time range and clauses.
+func (r *heldRun) compare(query string, firstDay int, clauses string, summarize func([]float64) float64) {
 	r.T.Helper()
 	rows := programs.Query(r.T, r.Client, fmt.Sprintf("%s WHERE ts >= %d AND ts < %d %s", query, r.millis(1440*firstDay), r.millis(1440*heldDays), clauses))
-	want := r.means(firstDay)
+	want := r.summaries(firstDay, summarize)
 	for i := range rows.Data {
 		key := windowKey{table: rows.Text(i, 0), start: int64(number(rows.Text(i, 1)))}
-		mean, exists := want[key]
+		summary, exists := want[key]
 		got := rows.Data[i][2]
-		if exists != (got != nil) || math.Abs(number(rows.Text(i, 2))-mean) > 1e-9 {
-			r.T.Fatalf("%s: %+v is %v, want %v (exists: %t); the values are %v", query, key, got, mean, exists, r.values[key.table])
+		if exists != (got != nil) || math.Abs(number(rows.Text(i, 2))-summary) > 1e-9 {
+			r.T.Fatalf("%s: %+v is %v, want %v (exists: %t); the values are %v", query, key, got, summary, exists, r.values[key.table])
 		}
 		delete(want, key)
 	}
@@ -179,7 +187,8 @@ func (r *heldRun) compare(query string, firstDay int, clauses string) {
 
 func (r *heldRun) checkQuery() {
 	r.T.Helper()
-	r.compare("SELECT tbname, CAST(_wstart AS BIGINT), HELD_AVG(v) FROM d.m", r.random.IntN(heldDays), "PARTITION BY tbname INTERVAL(24h)")
+	r.compare("SELECT tbname, CAST(_wstart AS BIGINT), HELD_AVG(v) FROM d.m", r.random.IntN(heldDays),
+		"PARTITION BY tbname INTERVAL(24h)", meanOf)
 }
 
 func (r *heldRun) checkStream() {
@@ -188,5 +197,7 @@ func (r *heldRun) checkStream() {
 		rows := programs.Query(r.T, r.Client, "SHOW STREAMS")
 		return slices.Equal(programs.Column(r.T, rows, "status"), []string{"ready"}), fmt.Sprint(rows.Data)
 	})
-	r.compare("SELECT tbname, CAST(ts AS BIGINT), v FROM h.m", 0, "")
+	r.compare("SELECT tbname, CAST(ts AS BIGINT), v FROM h.m", 0, "", meanOf)
+	r.compare("SELECT tbname, CAST(ts AS BIGINT), v__min FROM h.m", 0, "", slices.Min)
+	r.compare("SELECT tbname, CAST(ts AS BIGINT), v__max FROM h.m", 0, "", slices.Max)
 }

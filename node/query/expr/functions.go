@@ -305,6 +305,11 @@ var sections = []struct {
 				"WHERE may test the time, tags and IS NOT NULL, but no value. A stream requires `limit`. " +
 				"`*` stands for each number and boolean. A super table needs PARTITION BY tbname. TDengine lacks this function.",
 			Example: "SELECT _wstart, HELD_AVG(mark = 'low') FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
+		{Name: "prev_held", Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
+			aggregate: bindPreviousHeld,
+			Description: "The earlier value that HELD_AVG holds at the start of the window. It is NULL if a value lies exactly " +
+				"at the start, or if none is held. TDengine lacks this function.",
+			Example: "SELECT _wstart, PREV_HELD(depth) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
 		{Name: "twa", Interpolates: true, params: params{numberX}, aggregate: bindTWA,
 			Description: "The time-weighted average. With INTERVAL, values are interpolated at the bounds of the window.",
 			Example:     "SELECT TWA(depth) FROM well"},

@@ -44,7 +44,7 @@ func HeldValue(v sql.Value) float64 { return asFloat(v) }
 
 func lapse(ts, limit int64) int64 { return min(ts, math.MaxInt64-limit) + limit }
 
-// Holder is implemented by the accumulator of HELD_AVG.
+// Holder is implemented by the accumulators of HELD_AVG and PREV_HELD.
 type Holder interface {
 	// Hold is called once before AppendResult. It extends a group to the time range [from, to), which
 	// may be empty. previous is the value before from. Hold returns the value after the group.
@@ -144,4 +144,26 @@ func (a *heldMean) AppendResult(dst *sql.Values, group int32) error {
 	}
 	appendIf(dst, s.valid, finite(mean))
 	return nil
+}
+
+// previousHeld computes PREV_HELD, the value of the lead. It shares the partial state of HELD_AVG.
+type previousHeld struct{ heldMean }
+
+func bindPreviousHeld(c *call, a *Aggregate) error {
+	err := bindHeldAvg(c, a)
+	a.create = func() Accumulator { return &previousHeld{heldMean{limit: a.HoldLimit}} }
+	return err
+}
+
+// Hold reduces the group's curve to the previous value, which AppendResult then returns.
+func (a *previousHeld) Hold(group int32, previous Held, from, to int64) Held {
+	s := &a.groups[group]
+	leadEnd := to
+	if s.valid {
+		leadEnd = s.first
+	}
+
+	next := a.heldMean.Hold(group, previous, from, to)
+	*s = steps{valid: from < min(leadEnd, previous.Until), last: point{value: previous.Value}}
+	return next
 }

@@ -52,7 +52,7 @@ func (p heldPlant) expire(day float64) {
 // The numbers are those of the tables in doc.go.
 func TestExampleOfPackageComment(t *testing.T) {
 	t.Parallel()
-	source, err := os.ReadFile("doc.go")
+	source, err := os.ReadFile("../doc.go")
 	vtest.Must(t, err)
 	var days []string
 	for _, m := range regexp.MustCompile(`(?m)^//\t\w+day((?: +\w+){4})`).FindAllStringSubmatch(string(source), -1) {
@@ -241,4 +241,35 @@ func TestExtremesEncloseHeldMean(t *testing.T) {
 	p.expire(1.5)
 	insert(2.875, 4)
 	expect(2, 3, "4 48 60")
+}
+
+// In each case, the mean of day 2 lies between that day's own values.
+func TestExtremesIncludeHeldValue(t *testing.T) {
+	t.Parallel()
+	p := startHeldPlant(t)
+	for id, day := range map[string]float64{"held": 1.875, "lapsed": 0.5, "replaced": 1.875} {
+		p.write(day, "m,id="+id+" v=220")
+		p.write(2.125, "m,id="+id+" v=20")
+		p.write(2.5, "m,id="+id+" v=200")
+	}
+	p.write(2, "m,id=replaced v=100")
+	p.createStream("HELD_AVG(*, 36h), MIN(*), MAX(*)", "")
+	expect := func(id, want string) {
+		t.Helper()
+		awaitReady(p.Cluster)
+		p.CheckCells(fmt.Sprintf("SELECT v__min, v__max FROM history.m WHERE id = '%s' AND _rowts = %d", id, p.at(2)), want)
+	}
+	expect("held", "20 220")
+	expect("lapsed", "20 200")
+	expect("replaced", "20 200")
+
+	p.write(1.9375, "m,id=held v=10")
+	expect("held", "10 200")
+
+	// Only the target still has the previous value.
+	p.expire(1.96)
+	p.write(2.75, "m,id=held v=210")
+	p.write(2.75, "m,id=replaced v=210")
+	expect("held", "10 210")
+	expect("replaced", "20 210")
 }

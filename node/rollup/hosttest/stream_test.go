@@ -110,6 +110,7 @@ func TestStreamRefusals(t *testing.T) {
 		{"SUM(v)", "HELD_AVG(v)", "needs a limit"},
 		{"SUM(v) AS total FROM d.m", "HELD_AVG(v, 1h) FROM d.m WHERE ts > 0 AND v > 0", "condition on the column v"},
 		{"SUM(v) AS total FROM d.m", "HELD_AVG(v, 1h) FROM d.m WHERE site = 1", "the tag site"},
+		{"SUM(v)", "PREV_HELD(v, 1h)", "with MIN and MAX"},
 		{"SUM(v)", "TOP(v, 2)", "one row"},
 		{"SUM(v)", "SUM(nothing)", "nothing"},
 		{"SUM(v)", "TWA(v) x, MAX(v) x_prev_ts, SUM(v)", "x_prev_ts"},
