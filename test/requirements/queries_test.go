@@ -38,9 +38,21 @@ func TestShiftsAcrossClockChange(t *testing.T) {
 	t.Parallel()
 	c := testhost.Start(t, "timezone Europe/Berlin")
 	c.Exec("CREATE DATABASE sample", "CREATE STABLE sample.machines (_ts TIMESTAMP, running BOOL) TAGS (pump NCHAR(8))",
-		"INSERT INTO sample.m3 USING sample.machines TAGS ('3') VALUES ('2026-10-20 00:00:00', true) ('2026-10-25 07:00:00', false)")
+		"INSERT INTO sample.m3 USING sample.machines TAGS ('3') VALUES ('2026-10-23 12:00:00', true) ('2026-10-25 07:00:00', false)")
 
 	shifts := regexp.MustCompile(`(?s)SELECT FIRST\(start\).*?STATE_WINDOW\(shift\)`).FindString(docs.Read(t, "guides/data/queries.md"))
 	shifts = strings.NewReplacer("machines", "sample.machines", "03-01", "10-24", "03-02", "10-26").Replace(shifts)
 	c.CheckCells("SELECT hours FROM ("+shifts+")", "8 8 9 1 0 0")
+}
+
+// A new gateway has ended the first series of a pump, more than the guide's limit before the report.
+func TestRunningHoursAfterChangedTag(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t, "timezone UTC")
+	c.Exec("CREATE DATABASE sample", "CREATE STABLE sample.machines (_ts TIMESTAMP, running BOOL) TAGS (pump NCHAR(8), host NCHAR(8))",
+		"INSERT INTO sample.a USING sample.machines TAGS ('3', 'old') VALUES ('2026-02-26 00:00:00', true)",
+		"INSERT INTO sample.b USING sample.machines TAGS ('3', 'new') VALUES ('2026-03-01 00:00:00', true)")
+
+	report := regexp.MustCompile(`(?s)SELECT _wstart, pump, SUM\(share\).*?INTERVAL\(1d\)`).FindString(docs.Read(t, "guides/data/queries.md"))
+	c.CheckCells("SELECT hours FROM ("+strings.ReplaceAll(report, "machines", "sample.machines")+")", "24 24")
 }
