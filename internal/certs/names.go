@@ -136,7 +136,7 @@ func (ca *CA) IssueSet(names Names, now time.Time) (*Set, error) {
 	}
 
 	added := ca.Lacks(names)
-	original := Names(slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(added, name) }))
+	original := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(added, name) })
 	if s.original, err = ca.Issue(original, now); err != nil {
 		return nil, err
 	}

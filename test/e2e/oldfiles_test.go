@@ -278,7 +278,7 @@ func TestRepairOnHalfFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer filler.Close()
-	if err := syscall.Fallocate(int(filler.Fd()), 0, 0, int64(fs.Bavail)*int64(fs.Bsize)-int64(reserve)-40<<20); err != nil {
+	if err := syscall.Fallocate(int(filler.Fd()), 0, 0, int64(fs.Bavail)*fs.Bsize-int64(reserve)-40<<20); err != nil {
 		t.Fatal(err)
 	}
 

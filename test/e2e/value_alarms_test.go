@@ -243,7 +243,7 @@ func TestValueAlarms(t *testing.T) {
 
 	t.Run("wrong conditions", func(t *testing.T) {
 		for condition, words := range map[string]string{
-			"levle > 90": "levle is no field", "level > 90 UNTIL levle < 85": "levle is no field", "AVG(level) > 90": "avg",
+			"lvl > 90": "lvl is no field", "level > 90 UNTIL lvl < 85": "lvl is no field", "AVG(level) > 90": "avg",
 			"tank = 'north'": "reads no field", `"level" > 90`: "double quotes", "level > 'high'": "high", "_ts < NOW": "no field",
 			"level > RAND()": "cannot use", "level > 1 UNTIL tank": "no condition", "SILENT": "needs for", "level > 1 FOR 5": "unit",
 			"level > 90 UNTIL level > 85": "same side", "level <> NULL": "never true", "level > 90 UNTIL 1 = 0": "reads no field",
