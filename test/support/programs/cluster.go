@@ -186,7 +186,11 @@ func (c *Cluster) await(what string, check func(context.Context, *client.Client,
 func (c *Cluster) settledHosts() []settled.Host {
 	var hosts []settled.Host
 	for _, h := range c.Hosts {
-		hosts = append(hosts, settled.Host{HTTP: h.HTTP, DataDir: filepath.Join(h.Dir, "data")})
+		host := settled.Host{HTTP: h.HTTP}
+		if h.Dir != "" { // a host of a rig is known only by its address
+			host.DataDir = filepath.Join(h.Dir, "data")
+		}
+		hosts = append(hosts, host)
 	}
 	return hosts
 }

@@ -30,7 +30,7 @@ type Host struct {
 
 // Check returns nil if the cluster is settled, and otherwise what is missing. hosts lists all members.
 // Each must report that every machine is ready, all replicas are in sync, the arbitrator is idle
-// and no change is in progress. Each must also pass CheckJoined. An alarm, such as a full disk, may be active.
+// and no change but a split is in progress. Each must also pass CheckJoined. An alarm, such as a full disk, may be active.
 func Check(ctx context.Context, c *client.Client, hosts ...Host) error {
 	return check(ctx, c, hosts, func(*client.Status) error { return nil })
 }
@@ -82,8 +82,10 @@ func check(ctx context.Context, c *client.Client, hosts []Host, also func(*clien
 // checkStatus returns nil if one of a cluster's hosts reports no background work.
 func checkStatus(s *client.Status, hosts int) error {
 	for _, t := range s.Tasks {
-		// In the middle of an upgrade, this task waits for the operator.
-		if awaitsUpgrade := t.Description == "raise level" && t.Waiting != ""; !awaitsUpgrade {
+		// In the middle of an upgrade, raising the level waits for the operator. A split keeps its old
+		// vgroups for a minute, in which tests inject further faults.
+		awaitsUpgrade := t.Description == "raise level" && t.Waiting != ""
+		if !awaitsUpgrade && t.Description != "split vgroups" {
 			return fmt.Errorf("a change is in progress: %+v", t)
 		}
 	}
