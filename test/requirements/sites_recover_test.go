@@ -100,6 +100,7 @@ func TestRecoverSite(t *testing.T) {
 		programs.TrustArbitrator(t, programs.Dial(t, b2.Process), c.Arbitrator)
 		programs.Await(t, "all hosts store the metadata", c.Ready)
 		b2.awaitVgroupsInSync(t, databases...)
+		c.AwaitSettled()
 		c.AwaitHealthy()
 	})
 	step(t, "from async with the arbitrator", func(t *testing.T) {

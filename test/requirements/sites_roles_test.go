@@ -56,6 +56,7 @@ func (c roleCluster) awaitMnodes(t *testing.T, mnodes int) {
 		voters := programs.Query(t, c.Client, "SHOW MNODES").Data
 		return len(voters) == mnodes, fmt.Sprint(voters)
 	})
+	c.AwaitSettled()
 	c.AwaitHealthy()
 }
 

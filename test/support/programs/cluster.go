@@ -169,7 +169,7 @@ func (c *Cluster) AwaitSettled() {
 	c.await("the cluster is settled", settled.Check)
 }
 
-// AwaitHealthy waits until the cluster is settled and any one machine may fail; see settled.CheckHealthy.
+// AwaitHealthy waits until the cluster is in sync and any one machine may fail; see settled.CheckHealthy.
 func (c *Cluster) AwaitHealthy() {
 	c.T.Helper()
 	c.await("the cluster is healthy", settled.CheckHealthy)

@@ -32,11 +32,21 @@ type Host struct {
 // Each must report that every machine is ready, all replicas are in sync, the arbitrator is idle
 // and no change but a split is in progress. Each must also pass CheckJoined. An alarm, such as a full disk, may be active.
 func Check(ctx context.Context, c *client.Client, hosts ...Host) error {
-	return check(ctx, c, hosts, func(*client.Status) error { return nil })
+	return check(ctx, c, hosts, func(s *client.Status) error {
+		for _, t := range s.Tasks {
+			// In the middle of an upgrade, raising the level waits for the operator. A split keeps its old
+			// vgroups for a minute, in which tests inject further faults.
+			awaitsUpgrade := t.Description == "raise level" && t.Waiting != ""
+			if !awaitsUpgrade && t.Description != "split vgroups" {
+				return fmt.Errorf("a change is in progress: %+v", t)
+			}
+		}
+		return nil
+	})
 }
 
-// CheckHealthy is like Check. Each host must also report that everything is available and, unless it
-// is a single host, that any one machine may fail.
+// CheckHealthy is like Check, but a change may be in progress, so that a fault can interrupt it. Instead, each host
+// must report that everything is available and, unless it is a single host, that any one machine may fail.
 func CheckHealthy(ctx context.Context, c *client.Client, hosts ...Host) error {
 	return check(ctx, c, hosts, func(s *client.Status) error {
 		if s.Service != "full" {
@@ -79,16 +89,8 @@ func check(ctx context.Context, c *client.Client, hosts []Host, also func(*clien
 	return nil
 }
 
-// checkStatus returns nil if one of a cluster's hosts reports no background work.
+// checkStatus returns nil if one of a cluster's hosts reports that all machines are ready and in sync.
 func checkStatus(s *client.Status, hosts int) error {
-	for _, t := range s.Tasks {
-		// In the middle of an upgrade, raising the level waits for the operator. A split keeps its old
-		// vgroups for a minute, in which tests inject further faults.
-		awaitsUpgrade := t.Description == "raise level" && t.Waiting != ""
-		if !awaitsUpgrade && t.Description != "split vgroups" {
-			return fmt.Errorf("a change is in progress: %+v", t)
-		}
-	}
 	if hosts == 1 {
 		return nil
 	}
