@@ -23,6 +23,11 @@ func TestAlarms(t *testing.T) {
 	}
 	const lingering = 30 * time.Second // of an alarm that a busy machine has raised repeatedly
 	programs.AwaitAfter(t, lingering, "only DEFAULT_PASSWORD is raised", onlyPassword)
+
+	// On a busy machine, the host may already have been reported during its join.
+	const raised, cleared = `"alarm raised" code=HOST_OFFLINE object="dnode 2"`, `"alarm cleared" code=HOST_OFFLINE object="dnode 2"`
+	wantLines := a.CountLog(raised) + 1
+
 	b.Stop()
 	await(t, "the other host is reported offline", func() bool {
 		got := activeAlarms(t, c)
@@ -37,9 +42,10 @@ func TestAlarms(t *testing.T) {
 	}
 	b.Start()
 	programs.AwaitAfter(t, lingering, "the alarms are cleared", onlyPassword)
-	for _, want := range []string{`"alarm raised" code=HOST_OFFLINE object="dnode 2"`, `"alarm cleared" code=HOST_OFFLINE object="dnode 2"`} {
-		if n := a.AwaitLog(want); n != 1 {
-			t.Errorf("%d lines with %s, want 1", n, want)
+	for _, want := range []string{raised, cleared} {
+		await(t, "the log has "+want, func() bool { return a.CountLog(want) >= wantLines })
+		if n := a.CountLog(want); n != wantLines {
+			t.Errorf("%d lines with %s, want %d", n, want, wantLines)
 		}
 	}
 }
