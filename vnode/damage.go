@@ -2,6 +2,7 @@ package vnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -29,6 +30,16 @@ type Damage struct {
 
 // IsDamaged reports whether a file of the replica awaits a repair.
 func (v *Vnode) IsDamaged() bool { return v.Damage().Problem != "" }
+
+// CheckCopy returns an error if the replica is damaged, and so cannot be the source for a replica that has stopped.
+// That replica then cannot catch up before the damage ends, so AcceptLoss no longer waits for it.
+func (v *Vnode) CheckCopy() error {
+	if !v.IsDamaged() {
+		return nil
+	}
+	v.current.Load().repairs.copyBlocked.Store(true)
+	return errors.New("the files of the master are damaged")
+}
 
 // Rows describes the damaged ranges.
 func (d Damage) Rows() string {
@@ -114,7 +125,7 @@ func (s *state) acceptLoss(ctx context.Context, d store.Damage) error {
 		return nil
 	}
 	minApplied := min(d.MinApplied, s.LastEntry())
-	if s.repairs.snapshotBlocked.Load() { // a replica cannot catch up, and the snapshot will replace its rows
+	if s.repairs.copyBlocked.Load() { // a replica cannot catch up, and the copy will replace its rows
 		minApplied = 0
 	}
 	for ranges := range slices.Chunk(d.Ranges, maxRangesPerRequest) {

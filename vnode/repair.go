@@ -118,7 +118,7 @@ type repairs struct {
 	failure atomic.Pointer[string] // why the repair gave up; nil if it has not
 	sem     chan struct{}          // semaphore; holds a token during a repair
 
-	snapshotBlocked atomic.Bool // a snapshot was refused because of the current damage
+	copyBlocked atomic.Bool // another replica needs a copy of this one, and the current damage prevents that
 
 	// Guarded by sem:
 	lastProgress time.Time // when damaged ranges were last found or filled
@@ -197,7 +197,7 @@ func (s *state) repair(ctx context.Context) {
 		switch {
 		case err == nil:
 			r.failure.Store(nil)
-			r.snapshotBlocked.Store(false)
+			r.copyBlocked.Store(false)
 			return
 		case ctx.Err() != nil:
 			return

@@ -66,7 +66,7 @@ func (v *Vnode) SnapshotSince(encoded consensus.SnapshotBase) (consensus.Snapsho
 	dump := s.OpenAll().DumpSince(base.Base)
 	if err := dump.Check(); err != nil {
 		dump.Close()
-		s.repairs.snapshotBlocked.Store(true)
+		s.repairs.copyBlocked.Store(true)
 		return nil, err
 	}
 	n := &snapshot{state: s, index: s.Applied().Index, size: s.store.Size(), dump: dump, sum: runningDigest{hash: sha256.New()}}

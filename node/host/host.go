@@ -148,6 +148,8 @@ type Shard interface {
 	CommitNoOp(ctx context.Context) error
 	// IsDamaged reports whether one of its files awaits a repair.
 	IsDamaged() bool
+	// CheckCopy returns an error if the replica is too damaged to be copied. Call it only for a replica that needs the copy.
+	CheckCopy() error
 	// Scrub reads its files, all of them if from is zero. IsDamaged reports the damage that it finds.
 	Scrub(ctx context.Context, from uint64, throttle func(ctx context.Context, file uint64, bytes int) error) error
 	// Abandon marks the replica as about to be removed or reopened, so Close need not save anything.

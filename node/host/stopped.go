@@ -159,9 +159,12 @@ func (h *Host) serveIntact(ctx context.Context, from id.UUID, g id.Group, _ []by
 	if err := h.groups.Read(ctx, g); err != nil {
 		return nil, err
 	}
-	if shard, ok := h.Shard(g); ok && shard.IsDamaged() {
-		return nil, errors.New("the files of the master are damaged")
+	if shard, ok := h.Shard(g); ok {
+		if err := shard.CheckCopy(); err != nil {
+			return nil, err
+		}
 	}
+
 	// The status is up to a tick old. A divergence shows only once it includes the start of this term.
 	if s, _ := h.groups.Status(g); !s.Terms.Reaches(s.Term, 1) {
 		return nil, &consensus.NotLeaderError{Group: g}

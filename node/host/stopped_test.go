@@ -27,6 +27,13 @@ const testGrace = 20 * time.Second
 
 func (s *fakeShard) IsDamaged() bool { return s.damaged.Load() }
 
+func (s *fakeShard) CheckCopy() error {
+	if s.IsDamaged() {
+		return errBadFile
+	}
+	return nil
+}
+
 func (s *fakeShard) Scrub(context.Context, uint64, func(context.Context, uint64, int) error) error {
 	if s.rotten.Swap(false) {
 		s.damaged.Store(true)

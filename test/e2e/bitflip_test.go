@@ -209,24 +209,64 @@ func TestMasterIsRepairedFromReplacedReplica(t *testing.T) {
 			t.Parallel()
 			_, a, b, c := startPair(t)
 			vgroup := writeCubes(t, c, "d", 2)
+
+			// The repair needs files that are at least as new as the damaged one, so a writes its file first.
+			a.Stop()
+			a.Start()
 			checkSameDigests(t, c, a, b, cubeRows)
 			awaitInSync(t, c)
 			b.Stop()
 			a.Stop()
+
 			flipByte(t, a, vgroup, "*.rows")
-			if err := os.RemoveAll(filepath.Join(b.Dir, "data", "wal")); err != nil {
-				t.Fatal(err)
-			}
+			removeWAL(t, b)
 			if isFoundEarly {
 				a.Configure("scrubInterval 200ms")
 			}
 			a.Start()
 			b.Start()
+
 			a.AwaitLog("damaged rows repaired from another host")
 			awaitInSync(t, c)
 			checkSameDigests(t, c, a, b, cubeRows)
 			wantCubes(t, c, "d")
 		})
+	}
+}
+
+// The same, but the damaged file is newer than the files of the stopped replica. Those may lack a correction,
+// so a person must accept them. The stopped replica never catches up, because its replacement waits for the repair.
+func TestAcceptLossBesideStoppedReplica(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	vgroup := writeCubes(t, c, "d", 2)
+	checkSameDigests(t, c, a, b, cubeRows)
+	awaitInSync(t, c)
+	b.Stop()
+	query(t, c, "CREATE TABLE d.later (ts TIMESTAMP, n BIGINT)")
+	a.Stop()
+
+	flipByte(t, a, vgroup, "*.rows")
+	removeWAL(t, b)
+	a.Configure("scrubInterval 200ms")
+	a.Start()
+	b.Start()
+
+	const accept = "ALTER DATABASE d ACCEPT LOSS"
+	awaitAlarmText(t, a, "ROWS_UNREADABLE", accept)
+	await(t, "the loss is accepted", func() bool {
+		_, err := c.Query(t.Context(), accept)
+		return err == nil
+	})
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, cubeRows)
+	wantCubes(t, c, "d")
+}
+
+func removeWAL(t *testing.T, p *process) {
+	t.Helper()
+	if err := os.RemoveAll(filepath.Join(p.Dir, "data", "wal")); err != nil {
+		t.Fatal(err)
 	}
 }
 
