@@ -30,7 +30,7 @@ func TestFirstHitAnswersOperators(t *testing.T) {
 		}
 	}
 	t.Logf("%d of %d first hits answer the question", answered, asked)
-	if answered*4 < asked*3 {
-		t.Error("want at least three quarters")
+	if answered*10 < asked*9 {
+		t.Error("want at least nine tenths")
 	}
 }
