@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
@@ -59,6 +60,7 @@ func TestProduction(t *testing.T) {
 	b.killAndAwaitMail(other, "raised: HOST_OFFLINE "+dnode[other])
 	b.awaitNewRows(master) // so Telegraf trusts the replacement
 	b.awaitOutput(master, "tnode backup verify /mnt/nas && echo verified", "verified")
+	b.sh(master, "tnode sql -s '"+docs.Command(t, "../README.md#install", "CREATE ALARM")+"'")
 
 	b.killAndAwaitMail(master, "raised: CLUSTER_SILENT")
 	if out, err := b.try(rig.Arbitrator, "tarbitrator status --check"); err == nil {
