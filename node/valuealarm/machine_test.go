@@ -31,7 +31,7 @@ func TestMachine(t *testing.T) {
 		"CLEAR lasts until a row":  {levels: "110 97 150 97", retirements: []int64{120}, want: "raised 110, retired 120, raised 150"},
 		"silence":                  {timing: silent, levels: "90 1 110 1 180 1", want: "raised 140, cleared 180"},
 		"CLEAR before it is due":   {timing: silent, levels: "110 1", retirements: []int64{120}, want: "retired 120"},
-		"silence goes on":          {timing: silent, start: state{raised, 50}, levels: "20 1"},
+		"silence continues":        {timing: silent, start: state{raised, 50}, levels: "20 1"},
 		"an outage is no silence":  {timing: withOutage, levels: "110 1", want: "raised 170"},
 	} {
 		c.floor, c.settleAt = 99, 150
@@ -69,7 +69,7 @@ func TestChatterWaitsButIsNotDropped(t *testing.T) {
 		all  []waiting
 		want int
 	}{
-		"it goes on":              {[]waiting{alert("a", int64(calmTime), false), a, a}, 0},
+		"chatter continues":       {[]waiting{alert("a", int64(calmTime), false), a, a}, 0},
 		"it has calmed down":      {[]waiting{alert("a", int64(calmTime), false)}, 1},
 		"it has lasted too long":  {[]waiting{alert("a", now, false), a, a, a}, 3},
 		"another alarm is urgent": {[]waiting{a, a, a, urgent}, 1},

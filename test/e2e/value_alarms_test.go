@@ -82,8 +82,8 @@ func aged(line string, age time.Duration) string {
 	return fmt.Sprint(line, " ", time.Now().Add(-age).UnixNano())
 }
 
-// told returns the number of alerts that have all the words, and the text of all alerts.
-func (s *alarmSite) told(words ...string) (n int, all string) {
+// matchingAlerts returns the number of alerts that have all the words, and the text of all alerts.
+func (s *alarmSite) matchingAlerts(words ...string) (n int, all string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, alert := range s.alerts {
@@ -97,14 +97,14 @@ func (s *alarmSite) told(words ...string) (n int, all string) {
 func (s *alarmSite) awaitAlert(words ...string) {
 	s.T.Helper()
 	programs.AwaitAfter(s.T, time.Minute, fmt.Sprint("an alert with ", words), func() (bool, string) {
-		n, all := s.told(words...)
+		n, all := s.matchingAlerts(words...)
 		return n > 0, all
 	})
 }
 
 func (s *alarmSite) expectAlerts(want int, words ...string) {
 	s.T.Helper()
-	n, all := s.told(words...)
+	n, all := s.matchingAlerts(words...)
 	expect.Equal(s.T, n, want, words, all)
 }
 
@@ -290,7 +290,7 @@ func TestValueAlarms(t *testing.T) {
 	s.write(flood...)
 	s.awaitAlert("raised: tripped", "more series")
 	programs.AwaitCell(t, s.Client, "SELECT COUNT(*) AS n FROM alarm_log.history WHERE series LIKE 'motor=m%'", "n", "300")
-	if n, all := s.told("raised: tripped motor=m"); n > 2 {
+	if n, all := s.matchingAlerts("raised: tripped motor=m"); n > 2 {
 		t.Errorf("got %d alerts:\n%s", n, all)
 	}
 
@@ -321,7 +321,7 @@ func TestChatteringSeriesIsLimited(t *testing.T) {
 
 	s.query("INSERT INTO plant.boiler VALUES (NOW, 9.3)")
 	s.awaitAlert("raised: pressure boiler", "bar=9.3\n")
-	if n, all := s.told("loose"); n > 6 {
+	if n, all := s.matchingAlerts("loose"); n > 6 {
 		t.Errorf("got %d alerts:\n%s", n, all)
 	}
 
