@@ -300,7 +300,8 @@ func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
 	return printInvitation(c, joinFlags...)
 }
 
-// adviseOnState prints what has returned of s, and what the operator must restore by hand.
+// adviseOnState prints what a rebuild has restored from the sealed state s. It then prints the steps that are left to the
+// operator: scheduling backups, resuming pipes, labelling renamed hosts and setting the primary site.
 func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State) {
 	if s.Settings[conf.BackupSchedule] == "" {
 		fmt.Fprintln(w, "The accounts, settings and alerts are restored. The backup has no schedule: run tnode backup schedule DIR.")
@@ -312,13 +313,16 @@ func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State) {
 			"see tnode help sites/replication-operations#rejoin-after-a-rebuild\n", p.Name)
 	}
 
+	// A rebuild restores the labels of only the first two hosts, and only if their endpoints are unchanged.
 	for _, host := range slices.Sorted(maps.Keys(s.Host.Hosts)) {
 		returns := host == config.EndPoint() || host == config.SecondEp
 		if labels := s.Host.Hosts[host]; labels != "" && !returns {
 			fmt.Fprintf(w, "For the host that takes the place of %s, run ALTER DNODE n LABELS '%s' with its number.\n", host, labels)
 		}
 	}
-	site, _, _ := conf.ParseLabels(config.Labels) // the host has started with them
+
+	// A rebuild restores the primary site only if this host is in that site.
+	site, _, _ := conf.ParseLabels(config.Labels) // cannot fail: the host has validated the labels at its start
 	if primary := s.Records.PrimarySite; primary != "" && primary != site {
 		fmt.Fprintf(w, "Once site %s has a host, run ALTER CLUSTER PRIMARY SITE '%[1]s'.\n", primary)
 	}

@@ -31,7 +31,7 @@ const (
 	backdate = 30 * day
 	lifetime = 365 * day
 
-	// subjectPrefix tells the CAs of NewCA, in all releases, from a site's own.
+	// subjectPrefix distinguishes a CA that NewCA has created, in any release, from a site's own CA.
 	subjectPrefix = "tnode CA of "
 )
 

@@ -374,7 +374,7 @@ func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, must
 	now, known := time.Now(), a.mu.knownClients[l]
 	c = a.mu.comparing[l.id]
 
-	// The limits come before the caches. Otherwise a throttled client could go on guessing, and would recognize a
+	// The limits come before the caches. Otherwise a throttled client could keep guessing, and would recognize a
 	// password that is cached as correct.
 	if !known {
 		if err := a.throttle.throttled(user, l.from); err != nil {

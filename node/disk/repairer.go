@@ -117,7 +117,7 @@ func (r *Repairer) Serve(_ context.Context, _ id.UUID, g id.Group, request []byt
 	dirs, err := r.Host.StoppedDirs(g)
 	var sources []func() ([]byte, error)
 
-	// A new replica that is still empty would tell ACCEPT LOSS that there is nothing to fetch.
+	// A new replica that is still empty would report no rows, and ACCEPT LOSS would conclude that there are none to fetch.
 	if v, ok := r.Host.AnyVnode(g); ok && (len(dirs) == 0 || v.AppliedHLCTime() > 0) {
 		sources = append(sources, func() ([]byte, error) { return v.RepairData(request) })
 	}

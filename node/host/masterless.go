@@ -227,7 +227,7 @@ func (h *Host) staleAdvice(ctx context.Context, g id.Group) string {
 }
 
 // setRetired durably records whether this host has learnt that its cluster continues without it. After a
-// restart it may reach no machine that tells it again.
+// restart, the host may be unable to reach any machine that has this information.
 func (h *Host) setRetired(retired bool) {
 	if err := h.record.SetRetired(retired); err != nil {
 		h.log.Error("saving whether this host was removed failed", "removed", retired, "err", err)

@@ -300,8 +300,7 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 		}
 	}
 
-	// The entry in the Record goes last, because only that entry tells a later attempt that something is left to
-	// remove.
+	// Delete the entry in the Record last. After a failure, only that entry causes the removal to be retried.
 	if err == nil {
 		err = h.groups.Drop(ctx, r.Group)
 	}

@@ -31,13 +31,14 @@ const (
 	maxWaiting = 500
 )
 
-// news is what one pass or statement has to tell about one alarm.
+// news collects the state changes of one alarm that one pass or statement must report. outboxRows turns them into at
+// most two alerts for each target.
 type news struct {
-	starts, ends []change
-	urgent       bool
+	starts, ends []change // the series that were raised, and those that are no longer raised
+	urgent       bool     // the alerts are within the rate limits, and are sent without waiting for calmTime
 }
 
-// with adds changes to n, which may be nil.
+// with adds changes to n and returns n. If n is nil, it allocates a new value.
 func (n *news) with(changes []change, urgent bool) *news {
 	if n == nil {
 		n = &news{}

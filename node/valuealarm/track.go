@@ -42,8 +42,8 @@ func (t *track) corrections(child string) (changes []change) {
 	return changes
 }
 
-// news returns what people do not know yet: a start, an end, or both in this order. An event that a late row has
-// merely moved is no news.
+// news returns the changes that no alert has reported yet: a start, an end, or both in this order. It omits an event
+// whose time a late row has merely shifted.
 func (t *track) news(child string, now int64) (changes []change) {
 	wasRaised, isRaised := t.before == raised, t.phase == raised
 	newStarts := 0

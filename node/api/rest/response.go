@@ -64,7 +64,7 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 		return flush(chunk)
 	})
 
-	// The status 200 may have been sent already. An aborted connection tells the client that the result is
+	// The status 200 may have been sent already. An aborted connection signals to the client that the result is
 	// incomplete.
 	if truncated, ok := errors.AsType[*truncatedError](err); ok {
 		stopOnEnd()

@@ -32,8 +32,9 @@ func (o Overview) awaitedHosts(g GroupRow) (hosts []id.Host) {
 	return hosts
 }
 
-// explainPeerWait says what this host waits for, for how long, and how to end the wait. It returns ""
-// if no group waits.
+// explainPeerWait returns the text for the status and the alarms while this host, after a power cut, waits for other
+// data hosts before it accepts the arbitrator's vote. The text names those hosts, the longest remaining wait of any
+// group, and the command that ends the wait. It returns "" if no group waits for a host that can vote.
 func (o Overview) explainPeerWait() string {
 	var longest time.Duration
 	var names []string

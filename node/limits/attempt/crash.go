@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// This file tells apart a crash, which a job may have caused, a power cut, and a kill -9. The file
+// This file distinguishes a crash, which a job may have caused, a power cut, and a kill -9. The file
 // "crash" exists while a host runs. Its first line is the machine's state at the start, and the Go
 // runtime appends its report of a panic or a fatal error. The kernel's OOM killer leaves no report,
 // but raises a counter. The file is only evidence, and the host starts without it.

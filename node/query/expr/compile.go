@@ -88,7 +88,7 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 		}
 	}
 
-	// c.reads starts empty, so that it tells whether e alone depends on just one text column.
+	// Reset c.reads, so that it records only the inputs of e. That shows whether e depends on just one text column.
 	c.Memory.Charge(frameBytes)
 	before := c.reads
 	c.reads = onNothing
