@@ -16,7 +16,7 @@ type Rebuild struct {
 	SessionSeed id.Cluster `json:"session_seed,string"` // see meta.View.SessionSeed
 	Sealed      []byte     `json:"sealed,omitempty"`    // a rebuild.State; empty if the cluster has no recovery key
 
-	// Fingerprint identifies the keys and certificate names of the host that served the backup. See invite.Server.Fingerprint.
+	// Fingerprint identifies the keys, names and service address of the host that served the backup. See invite.Server.Fingerprint.
 	Fingerprint string `json:"fingerprint,omitempty"`
 
 	// ManifestSum is the SHA-256 of the manifest without Sealed. Decoding a manifest computes it.

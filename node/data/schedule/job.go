@@ -38,7 +38,7 @@ type Job struct {
 	// target. Zero takes a backup in any case.
 	Due time.Time
 	// Fingerprint is the host's present backup.Rebuild.Fingerprint. A backup with another one does not count
-	// for Due, because a rebuild from it would bring back a replaced key, or lack a name.
+	// for Due, because a rebuild from it would bring back a replaced key, or lack a name or the service address.
 	Fingerprint string
 	// KeepOmitted is set for a command without --keep. The job then fails rather than shorten a series.
 	KeepOmitted bool

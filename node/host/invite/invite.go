@@ -174,15 +174,18 @@ func (s Server) Offer() (Offer, error) {
 	return o, err
 }
 
-// Fingerprint returns a hash of the enrolment key, the CA and the certificate names in this host's Offer,
-// or "" if it has none of them. It does not reveal the keys, and does no I/O.
+// Fingerprint returns a hash of the parts of this host's Offer by which other machines reach and trust it: the enrolment
+// key, the CA, the certificate names and the service address. It returns "" if the Offer has none of them.
+// It does not reveal the keys, and does no I/O.
 func (s Server) Fingerprint(view *meta.View) string {
-	o := Offer{}
-	s.addSecrets(&o, view, s.Config())
-	if len(o.Files) == 0 {
+	o, config := Offer{}, s.Config()
+	s.addSecrets(&o, view, config)
+	if len(o.Files) == 0 && config.ServiceAddress == "" {
 		return ""
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "fingerprint %x %x %s", o.Files["enrolKey"], o.Files["tlsCAKey"], o.Names))
+
+	// The names include the service address as soon as any host has it, but the Offer only after this host's restart.
+	sum := sha256.Sum256(fmt.Appendf(nil, "fingerprint %x %x %s %s", o.Files["enrolKey"], o.Files["tlsCAKey"], o.Names, config.ServiceAddress))
 	return hex.EncodeToString(sum[:])
 }
 
