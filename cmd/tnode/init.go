@@ -151,7 +151,8 @@ func (d *draft) isFirst() bool { return d.config.FirstEp == d.config.EndPoint() 
 func initHosts(c *cli.Context, d *draft) (hosts []string, err error) {
 	hosts = c.Args().Slice()
 	isNew := !conf.IsSet(d.text, "firstEp")
-	if isNew && term.IsTerminal(int(os.Stdin.Fd())) {
+	hasSavedAnswers := c.IsSet("from") && !c.Bool("without-key")
+	if isNew && !hasSavedAnswers && term.IsTerminal(int(os.Stdin.Fd())) {
 		if hosts, err = askOmitted(c, hosts); err != nil {
 			return nil, err
 		}

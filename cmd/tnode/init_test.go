@@ -166,6 +166,25 @@ func TestInitPrompts(t *testing.T) {
 	}
 }
 
+// A backup has the answers, so a rebuild under other names asks nothing.
+func TestRebuildDoesNotPrompt(t *testing.T) {
+	t.Parallel()
+	h, _ := startWithTLS(t)
+	key, dir := newRecoveryKey(t, h), filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-c", h.Conf, dir)
+	burn(t, h)
+
+	user, program := tty.Open(t)
+	if _, err := user.WriteString("n\n"); err != nil {
+		t.Fatal(err)
+	}
+	tool := exec.Command(os.Args[0], "init", "-c", h.Conf, "--from", dir, "--recovery-key", key, h.Peer)
+	tool.Env, tool.Stdin = append(os.Environ(), "RUN_AS_TNODE=1"), program
+	if out, err := tool.CombinedOutput(); err != nil || strings.Contains(string(out), "[Y/n]") {
+		t.Fatalf("error %v, output\n%s", err, out)
+	}
+}
+
 func TestInitRefuses(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range [][]string{

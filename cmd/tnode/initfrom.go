@@ -158,6 +158,9 @@ func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
 		return err
 	}
 
+	if d.config.Arbitrator != "" && !c.IsSet("arbitrator") {
+		fmt.Fprintf(c.App.Writer, "Using the arbitrator %s. For another one, add --arbitrator.\n", printable.Escape(d.config.Arbitrator))
+	}
 	fmt.Fprintln(c.App.Writer, "Checking that the old hosts are gone.")
 	if err = lost.Check(c.Context, d.config); err == nil {
 		err = completeInit(c, d)
@@ -308,6 +311,7 @@ func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State) {
 	} else {
 		fmt.Fprintln(w, "The accounts, settings, alerts and backup schedule are restored.")
 	}
+	fmt.Fprintln(w, "A collector that was added after this backup is refused: see tnode help repair/restore#newer-collectors")
 	for _, p := range s.Records.Pipes {
 		fmt.Fprintf(w, "Pipe %s is stopped, because its sink may have newer rows: "+
 			"see tnode help sites/replication-operations#rejoin-after-a-rebuild\n", p.Name)
