@@ -334,6 +334,8 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		secret, _ := n.host.Secrets()
 		return secret[:]
 	}, n.log)
+	n.logins = &loginExchange{auth: auth, host: n.host, net: n.net}
+	n.net.Handle(string(methodLogins), n.logins.serve)
 	statements := newTimedRunner(n.history, n.services.Engine)
 	points := schemaless.New(schemaless.Config{
 		Engine: n.services.Engine, Writer: n.services.Writer, Router: n.services.Router, Access: n.services.Access, Senders: n.senders,

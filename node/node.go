@@ -128,6 +128,7 @@ type Node struct {
 	retention   *pipes.Retention
 	lateDrops   *pipes.LateDrops
 	server      *api.Server
+	logins      *loginExchange
 	components  *components // starts and stops the goroutines of the above
 
 	clusterSettings *settings.Service
@@ -340,6 +341,7 @@ func (n *Node) start() error {
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
+	n.components.start("logins", n.logins.run)
 	n.components.start("settings", n.clusterSettings.Run)
 	if n.config.Secrets.CA != nil {
 		n.components.start("names", n.names.Run)

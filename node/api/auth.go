@@ -2,33 +2,34 @@ package api
 
 import (
 	"context"
-	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 )
 
 // This file authenticates clients by password, by token (token.go), or by their use of the Unix
 // socket. Package access checks their rights. Password hashing is slow, so its results are cached.
-// The caches are in memory, local to this host, and guarded by Authenticator.mu.
+// The caches are in memory, and guarded by Authenticator.mu. The data hosts share the correct
+// credentials (verified.go).
 //
-// A credential is a user name with a password. A client is known if its address has logged in with
-// the same credential before. The throttle (throttle.go) limits the wrong guesses of unknown clients.
+// A credential is a user name with a password. A client is known if its address has recently logged in
+// with the same credential, on any host. The throttle (throttle.go) limits the wrong guesses of unknown clients.
 
 // Authentication errors. The first four report a missing or malformed Authorization header.
 var (
@@ -66,18 +67,13 @@ type Users interface {
 }
 
 const (
-	verifiedTTL   = 60 * time.Second // a correct credential is cached for this long after its last use
-	refusedTTL    = 5 * time.Minute  // likewise a wrong one: a pipe retries once a minute
+	refusedTTL    = 5 * time.Minute // a wrong credential is cached for this long after its last use; a pipe retries once a minute
 	tokenLifetime = 24 * time.Hour
 
 	// A full cache evicts a random entry.
-	maxVerified     = 4096
 	maxRefused      = 4096
 	maxKnownClients = 1 << 16
 
-	// verifiers is how many passwords are hashed at once, as each costs a core and 19 MiB:
-	// one for known clients, and one for all others.
-	verifiers = 2
 	// maxUnknown is how many credentials of unknown clients may wait. Each takes 20 ms to hash.
 	maxUnknown = 64
 )
@@ -87,11 +83,11 @@ const msgLoginRefused = "login refused"
 
 // Authenticator checks passwords and tokens. It is safe for concurrent use.
 //
-// A password is hashed on its first use, and after a minute without use. In between, its
-// fingerprint is looked up in a cache. The fingerprint covers the stored hash, so ALTER USER
-// and DROP USER take effect at once.
+// A correct password is hashed once, by the first host that receives it. After that, its fingerprint
+// is looked up in a cache. The fingerprint covers the stored hash, so ALTER USER and DROP USER take
+// effect at once.
 //
-// Known clients bypass the throttle, and do not queue behind the others.
+// Known clients bypass the throttle and the queue for hashing.
 //
 // Invariant: an unknown client that is throttled, or finds the queue full, is rejected even if its
 // password is cached as correct. Otherwise it could test guesses against the cache without limit.
@@ -100,26 +96,29 @@ type Authenticator struct {
 	throttle loginThrottle
 	logins   *loginLog
 	senders  *senders.Table // set by NewSenders; may be nil
-	key      [32]byte       // random per-process key for fingerprints
-	macs     sync.Pool      // *fingerprinter values that use key
 	secret   func() []byte  // cluster secret; makes tokens valid on every host
+	process  string         // random; distinguishes this Authenticator's LoginCursors from those before a restart
+	changed  loop.Signal    // mu.sequence has grown
 
-	knownMu, unknownMu sync.Mutex // held while a password of a known or an unknown client is hashed
+	hashMu sync.Mutex    // held while a password is hashed, which costs a core and 19 MiB
+	hashes atomic.Uint64 // passwords hashed since the process started
 
 	// Lock order: mu, then throttle.mu, then logins.mu.
 	mu struct {
 		sync.Mutex
-		knownClients map[login]bool
-		verified     map[fingerprint]time.Time   // correct credentials, and when each cache entry expires
-		refused      map[fingerprint]time.Time   // wrong credentials, likewise
+		verified     map[string]credential // by user; at most one for each account
+		knownClients map[login]knownClient
+		sequence     uint64 // of the latest change to knownClients
+
+		refused      map[fingerprint]time.Time   // wrong credentials, and when each cache entry expires
 		countedUntil map[login]time.Time         // until when a refusal is not counted or logged again
-		comparing    map[fingerprint]*comparison // credentials that are being hashed or wait for it
-		unknown      int                         // how many of those are from unknown clients; at most maxUnknown
+		comparing    map[fingerprint]*comparison // credentials that are being hashed or wait for it; at most maxUnknown
 	}
 }
 
-// fingerprint is an HMAC of a user, a password and the stored hash.
-type fingerprint [32]byte
+// A fingerprint is the SHA-256 of a user, a password and the stored hash, which contains a random salt.
+// Together with the stored hash it allows fast guessing, so it must never reach a file, a log or the arbitrator.
+type fingerprint [sha256.Size]byte
 
 // login is a credential that is used from an address.
 type login struct {
@@ -129,7 +128,6 @@ type login struct {
 
 // comparison is a running check of a password. All requests with that credential wait for it.
 type comparison struct {
-	known   bool // a known client began it
 	done    chan struct{}
 	correct bool // valid once done is closed
 }
@@ -138,13 +136,11 @@ type comparison struct {
 // every host accepts them. clusterSecret is called on each use because the host may join
 // a cluster later.
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
-	a := &Authenticator{users: users, secret: clusterSecret, logins: newLoginLog(log)}
+	a := &Authenticator{users: users, secret: clusterSecret, logins: newLoginLog(log), process: rand.Text()}
 	a.throttle = loginThrottle{logFor: a.logFor, counts: map[throttleKey]*failureCount{}}
-	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
-	a.mu.comparing, a.mu.knownClients = map[fingerprint]*comparison{}, map[login]bool{}
-	a.mu.countedUntil = map[login]time.Time{}
-	rand.Read(a.key[:]) // never fails (crypto/rand, Go 1.24)
-	a.macs.New = func() any { return &fingerprinter{mac: hmac.New(sha256.New, a.key[:])} }
+	a.mu.verified, a.mu.knownClients = map[string]credential{}, map[login]knownClient{}
+	a.mu.refused, a.mu.countedUntil = map[fingerprint]time.Time{}, map[login]time.Time{}
+	a.mu.comparing = map[fingerprint]*comparison{}
 	return a
 }
 
@@ -238,8 +234,16 @@ func (a *Authenticator) authenticate(ctx context.Context, header string) (s acce
 	return s, ErrAuthScheme
 }
 
-// Collect writes the metrics for failed and throttled logins.
-func (a *Authenticator) Collect(t *Scrape) { a.throttle.collect(t) }
+// Collect writes the metrics for hashed, failed and throttled logins.
+func (a *Authenticator) Collect(t *Scrape) {
+	a.mu.Lock()
+	verified := len(a.mu.verified)
+	a.mu.Unlock()
+
+	t.Gauge("tnode_verified_accounts", "Accounts whose password this host accepts without hashing it.").Sample(float64(verified))
+	t.Counter("tnode_password_hashes_total", "Client passwords that this host has hashed.").Sample(float64(a.hashes.Load()))
+	a.throttle.collect(t)
+}
 
 // Check returns nil if the password is correct and may be used from the client's address.
 func (a *Authenticator) Check(ctx context.Context, user, password string) error {
@@ -256,10 +260,7 @@ func (a *Authenticator) accept(ctx context.Context, user, hash string) error {
 	if conn == nil { // no client sent the request
 		return nil
 	}
-	conn.loginValid.Store(new(func() bool {
-		current, enabled := a.users.PasswordHash(user)
-		return enabled && current == hash
-	}))
+	conn.loginValid.Store(new(func() bool { return a.isCurrent(user, hash) }))
 	if err := a.checkDefaultPassword(ctx, conn, user); err != nil {
 		return err
 	}
@@ -306,29 +307,20 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientCo
 //     result to the throttle and caches it.
 //  3. Concurrent requests with the same credential wait for that result.
 func (a *Authenticator) compare(ctx context.Context, user, password, hash string, enabled bool) error {
-	id, from := a.fingerprint(user, password, hash), clientAddress(ctx)
-	c, mustHash, err := a.lookupOrBegin(login{id, from}, user)
+	l := login{fingerprintOf(user, password, hash), clientAddress(ctx)}
+	c, mustHash, err := a.lookupOrBegin(l, user, hash)
 	if c == nil {
 		return err
 	}
 
 	if mustHash {
-		// Known clients have their own lock, so that a flood of guesses does not delay their logins.
-		hashMu := &a.unknownMu
-		if c.known {
-			hashMu = &a.knownMu
+		correct := a.verify(l.id, user, password)
+		if correct {
+			a.throttle.succeeded(user, l.from)
+		} else {
+			a.throttle.failed(user, l.from, enabled)
 		}
-		hashMu.Lock()
-		correct := a.users.VerifyPassword(user, password)
-		hashMu.Unlock()
-		switch {
-		case c.known: // a known client does not clear the wrong guesses of others at its address
-		case correct:
-			a.throttle.succeeded(user, from)
-		default:
-			a.throttle.failed(user, from, enabled)
-		}
-		a.finish(login{id, from}, c, correct)
+		a.finish(l, user, hash, correct)
 	}
 
 	select {
@@ -336,12 +328,30 @@ func (a *Authenticator) compare(ctx context.Context, user, password, hash string
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if !c.correct {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		return a.refuseLocked(login{id, from}, user)
+		return a.refuseLocked(l, user)
 	}
+	a.rememberLocked(l, user, hash, dayOf(time.Now())) // another address may have begun the comparison
 	return nil
+}
+
+// verify waits for its turn, and hashes a password unless another host has verified it meanwhile.
+func (a *Authenticator) verify(id fingerprint, user, password string) bool {
+	a.hashMu.Lock()
+	defer a.hashMu.Unlock()
+
+	a.mu.Lock()
+	verified := a.mu.verified[user].id == id
+	a.mu.Unlock()
+	if verified {
+		return true
+	}
+
+	a.hashes.Add(1)
+	return a.users.VerifyPassword(user, password)
 }
 
 // refuseLocked refuses a credential that is known to be wrong. Another address may have caused
@@ -368,64 +378,55 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 //	otherwise                                 new       true       nil
 //
 // If mustHash is true, the caller must verify the password and call finish.
-func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, mustHash bool, err error) {
+func (a *Authenticator) lookupOrBegin(l login, user, hash string) (c *comparison, mustHash bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now, known := time.Now(), a.mu.knownClients[l]
+	now := time.Now()
 	c = a.mu.comparing[l.id]
 
 	// The limits come before the caches. Otherwise a throttled client could keep guessing, and would recognize a
 	// password that is cached as correct.
+	known := now.Sub(a.mu.knownClients[l].lastDay) < knownFor
 	if !known {
 		if err := a.throttle.throttled(user, l.from); err != nil {
 			return nil, false, err
 		}
-		if a.mu.unknown >= maxUnknown {
+		if len(a.mu.comparing) >= maxUnknown {
 			return nil, false, ErrOverloaded
 		}
 	}
 
 	switch {
-	case now.Before(a.mu.verified[l.id]):
-		a.rememberLocked(l)
+	case a.mu.verified[user].id == l.id:
+		a.rememberLocked(l, user, hash, dayOf(now))
 		return nil, false, nil
 	case now.Before(a.mu.refused[l.id]):
 		a.mu.refused[l.id] = now.Add(refusedTTL) // a repetition is not a new guess
 		return nil, false, a.refuseLocked(l, user)
 	case c != nil:
 		return c, false, nil
-	case !known:
-		a.throttle.count(user, l.from)
-		a.mu.unknown++
 	}
 
-	c = &comparison{known: known, done: make(chan struct{})}
+	a.throttle.count(user, l.from)
+	c = &comparison{done: make(chan struct{})}
 	a.mu.comparing[l.id] = c
 	return c, true, nil
 }
 
 // finish caches the result of a comparison, and wakes the requests that wait for it.
-func (a *Authenticator) finish(l login, c *comparison, correct bool) {
+func (a *Authenticator) finish(l login, user, hash string, correct bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	c := a.mu.comparing[l.id]
 	delete(a.mu.comparing, l.id)
-	if !c.known {
-		a.mu.unknown--
-	}
 	if correct {
-		a.rememberLocked(l)
+		a.rememberLocked(l, user, hash, dayOf(time.Now()))
 	} else {
 		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedTTL))
 		putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
 	}
 	c.correct = correct
 	close(c.done)
-}
-
-// rememberLocked records a successful login.
-func (a *Authenticator) rememberLocked(l login) {
-	putBounded(a.mu.verified, maxVerified, l.id, time.Now().Add(verifiedTTL))
-	putBounded(a.mu.knownClients, maxKnownClients, l, true)
 }
 
 // putBounded stores a value. If m then has more than limit entries, it deletes another one at random.
@@ -442,25 +443,14 @@ func putBounded[K comparable, V any](m map[K]V, limit int, key K, value V) {
 	}
 }
 
-// fingerprinter is an HMAC and its input buffer. It is pooled because every request needs one.
-type fingerprinter struct {
-	mac   hash.Hash
-	input []byte
-}
-
-func (a *Authenticator) fingerprint(user, password, hash string) (id fingerprint) {
-	f := a.macs.Get().(*fingerprinter)
-	f.input = f.input[:0]
+// fingerprintOf returns the same result on every host. It is part of the format of SharedLogins.
+func fingerprintOf(user, password, hash string) fingerprint {
+	input := make([]byte, 0, 512)
 	for _, part := range []string{user, password, hash} {
-		f.input = binary.LittleEndian.AppendUint64(f.input, uint64(len(part)))
-		f.input = append(f.input, part...)
+		input = binary.LittleEndian.AppendUint64(input, uint64(len(part)))
+		input = append(input, part...)
 	}
-	f.mac.Reset()
-	f.mac.Write(f.input)
-	f.input = f.mac.Sum(f.input[:0])
-	copy(id[:], f.input)
-	// The sum overwrites only part of the password, so clear the whole buffer.
-	clear(f.input[:cap(f.input)])
-	a.macs.Put(f)
+	id := sha256.Sum256(input)
+	clear(input)
 	return id
 }

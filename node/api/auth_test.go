@@ -112,21 +112,13 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if n := b.compared.Load(); n > verifiers {
-			t.Errorf("64 clients at once cost %d comparisons, want at most %d", n, verifiers)
+		if n := b.compared.Load(); n != 1 {
+			t.Errorf("64 clients at once cost %d comparisons, want 1", n)
 		}
-		before := b.compared.Load()
-		for range 10 { // each use extends the cache entry
-			time.Sleep(verifiedTTL - time.Second)
-			check("taosdata")
-		}
-		if n := b.compared.Load() - before; n != 0 {
-			t.Errorf("%d comparisons for an active client, want 0", n)
-		}
-		time.Sleep(verifiedTTL)
-		check("taosdata")
-		if n := b.compared.Load() - before; n != 1 {
-			t.Errorf("%d comparisons after a minute without use, want 1", n)
+
+		time.Sleep(2 * knownFor)
+		if err := check("taosdata"); err != nil || b.compared.Load() != 1 {
+			t.Errorf("after a long pause: got %v and %d comparisons in all, want 1", err, b.compared.Load())
 		}
 
 		b.set("root", "new")
@@ -154,11 +146,6 @@ func TestKnownClientBypassesFullQueue(t *testing.T) {
 	if err := a.Check(t.Context(), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
-	a.mu.Lock()
-	for id := range a.mu.verified {
-		a.mu.verified[id] = time.Time{} // expire the entry
-	}
-	a.mu.Unlock()
 	refused := make(chan error, 1)
 	for n := range 2 * maxUnknown {
 		go func() {

@@ -143,12 +143,19 @@ func TestThrottleComesBeforeCache(t *testing.T) {
 				t.Errorf("%q: got %v, want %v", password, got, want)
 			}
 		}
-		time.Sleep(verifiedTTL + maxBackoff)
+		time.Sleep(maxBackoff)
 		_ = a.Check(attacker, "root", "yet another") // throttled again
 		if err := a.Check(attacker, "root", "my own"); err == nil {
-			t.Error("a password that has expired from the cache bypassed the throttle")
+			t.Error("the correct password bypassed the second wait")
 		}
 	})
+}
+
+// fillQueue makes the queue for hashing appear full.
+func fillQueue(a *Authenticator) {
+	for n := range maxUnknown {
+		a.mu.comparing[fingerprint{byte(n)}] = &comparison{}
+	}
 }
 
 // A full queue counts no attempts, so it must not reveal a cached password either.
@@ -157,7 +164,7 @@ func TestFullQueueComesBeforeCache(t *testing.T) {
 	if err := a.Check(contextFrom(t, "127.0.0.1"), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
-	a.mu.unknown = maxUnknown
+	fillQueue(a)
 	for _, password := range []string{"wrong", "taosdata"} {
 		if err := a.Check(contextFrom(t, "127.0.0.9"), "root", password); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("%q: got %v, want %v", password, err, ErrOverloaded)

@@ -1,0 +1,217 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/wstest"
+)
+
+// loginStatus logs in to a host, and returns the HTTP status.
+func loginStatus(t *testing.T, h *process, user, password string) int {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+h.HTTP+"/rest/login/"+user+"/"+password, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Close = true // the host may restart before the next request
+	status, _ := testhost.Do(t, r)
+	return status
+}
+
+// loginMetric returns the value of a metric without labels.
+func loginMetric(t *testing.T, h *process, name string) (value int) {
+	t.Helper()
+	_, rest, _ := strings.Cut(testhost.Metrics(t, h), "\n"+name+" ")
+	if _, err := fmt.Sscan(rest, &value); err != nil {
+		t.Fatalf("metric %s: %v", name, err)
+	}
+	return value
+}
+
+func awaitVerified(t *testing.T, accounts int, hosts ...*process) {
+	t.Helper()
+	for _, h := range hosts {
+		programs.AwaitSeen(t, fmt.Sprint(accounts, " accounts are verified"), func() (bool, string) {
+			n := loginMetric(t, h, "tnode_verified_accounts")
+			return n == accounts, fmt.Sprint(n)
+		})
+	}
+}
+
+// TestFailoverHashesNoPassword gives each gateway an account, and restarts one host after the other.
+// Only the host that first sees a password may hash it.
+func TestFailoverHashesNoPassword(t *testing.T) {
+	t.Parallel()
+	for hosts, gateways := range map[int]int{2: 150, 4: 5} {
+		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
+			cl := testhost.New(t, hosts).Start()
+			for n := range gateways {
+				cl.Exec(fmt.Sprintf("CREATE USER gateway%d PASS 'password%[1]d'", n))
+			}
+			logIn := func(h *process) (hashes int) {
+				before := loginMetric(t, h, "tnode_password_hashes_total")
+				for n := range gateways {
+					if status := loginStatus(t, h, fmt.Sprint("gateway", n), fmt.Sprint("password", n)); status != http.StatusOK {
+						t.Fatalf("gateway %d: status %d", n, status)
+					}
+				}
+				return loginMetric(t, h, "tnode_password_hashes_total") - before
+			}
+			query(t, dial(t, cl.Hosts[0]), "ALTER USER gateway0 PASS 'password0'") // this host now has all accounts
+			if hashes := logIn(cl.Hosts[0]); hashes != gateways {
+				t.Fatalf("the first logins cost %d hashes, want %d", hashes, gateways)
+			}
+
+			for i, h := range cl.Hosts {
+				awaitVerified(t, gateways+1, cl.Hosts...) // with root
+				cl.AwaitHealthy()
+				h.Stop()
+				if hashes := logIn(cl.Hosts[(i+1)%hosts]); hashes != 0 {
+					t.Errorf("%d hashes after host %d stopped, want 0", hashes, i)
+				}
+				programs.AwaitServing(t, h.Start())
+			}
+		})
+	}
+}
+
+// TestRevocationEndsLoginsOnBothHosts revokes a login that one host has verified and the other has adopted.
+func TestRevocationEndsLoginsOnBothHosts(t *testing.T) {
+	t.Parallel()
+	cl := testhost.StartPair(t)
+	for user, statements := range map[string][]string{
+		"changed":   {"ALTER USER changed PASS 'another1'"},
+		"disabled":  {"ALTER USER disabled ENABLE 0"},
+		"dropped":   {"DROP USER dropped"},
+		"recreated": {"DROP USER recreated", "CREATE USER recreated PASS 'another1'"},
+	} {
+		query(t, dial(t, cl.Hosts[0]), "CREATE USER "+user+" PASS 'original'")
+		sockets := []wstest.Conn{wstest.Login(t, cl.Hosts[0].HTTP, user, "original")}
+		awaitVerified(t, 2, cl.Hosts...) // with root
+		sockets = append(sockets, wstest.Login(t, cl.Hosts[1].HTTP, user, "original"))
+
+		cl.Exec(statements...)
+		for i, h := range cl.Hosts {
+			if sockets[i].Call("get_server_info", nil).Code == 0 {
+				t.Errorf("%s: the WebSocket to host %d still works", user, i)
+			}
+			if status := loginStatus(t, h, user, "original"); status != http.StatusUnauthorized {
+				t.Errorf("%s: host %d answers the former password with status %d", user, i, status)
+			}
+		}
+		awaitVerified(t, 1, cl.Hosts...)
+	}
+}
+
+// fetchLogins connects to h with the cluster's secret and the given key, and asks for all its logins.
+func fetchLogins(t *testing.T, h peer.Peer, stolen *record.Record, key peer.Key) (response []byte, err error) {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := peer.Config{
+		Key:     key,
+		Addr:    listener.Addr().String(),
+		Lineage: stolen.Lineage(),
+		OnFrame: func(peer.Remote, peer.Class, []peer.Message) {},
+		OnLink:  func(peer.Remote, peer.LinkState) {},
+	}
+	identity := stolen.Identity()
+	caller := peer.NewNet(config, identity.Peer(), slog.New(slog.DiscardHandler))
+	defer loop.Go(t.Context(), func(ctx context.Context) { _ = caller.Run(ctx, listener) })() // the call reports a failure
+
+	caller.SetPeers([]peer.Peer{h})
+	await(t, "the host answers", func() bool {
+		response, err = caller.Call(t.Context(), h.UUID, "logins.await", []byte("{}"))
+		return !errors.Is(err, peer.ErrUnreachable) && !errors.Is(err, peer.ErrBroken)
+	})
+	return response, err
+}
+
+// TestFingerprintsStayInDataHosts checks that the cluster's secret does not yield the fast hash of a
+// password, and that no machine writes one to a file or its log.
+func TestFingerprintsStayInDataHosts(t *testing.T) {
+	t.Parallel()
+	cl := testhost.StartPair(t)
+	a, b := cl.Hosts[0], cl.Hosts[1]
+	awaitVerified(t, 1, a, b)
+	a.Stop()
+	recordOfA := openRecord(t, a)
+	target := peer.Peer{UUID: recordOfA.Identity().UUID, Addrs: []string{a.Peer}}
+	if err := recordOfA.Close(); err != nil {
+		t.Fatal(err)
+	}
+	programs.AwaitServing(t, a.Start())
+	awaitVerified(t, 1, a)
+
+	b.Stop()
+	stolen := openRecord(t, b)
+	defer stolen.Close()
+	if response, err := fetchLogins(t, target, stolen, peer.NewKey()); !strings.Contains(fmt.Sprint(err), "not a data host") {
+		t.Errorf("a stranger with the secret got %q, %v", response, err)
+	}
+
+	response, err := fetchLogins(t, target, stolen, stolen.Identity().Key)
+	var logins struct {
+		Accounts map[string]struct{ Fingerprint json.RawMessage }
+	}
+	var raw []byte
+	if err := errors.Join(err, json.Unmarshal(response, &logins), json.Unmarshal(logins.Accounts["root"].Fingerprint, &raw)); err != nil {
+		t.Fatal(err)
+	}
+	forms := []string{
+		string(raw), string(logins.Accounts["root"].Fingerprint), strings.Trim(fmt.Sprint(raw), "[]"),
+		hex.EncodeToString(raw), base64.RawStdEncoding.EncodeToString(raw),
+	}
+
+	a.Stop()
+	cl.Arbitrator.Stop()
+	for _, p := range cl.Processes() {
+		written := bytes.NewBufferString(p.Output())
+		err := filepath.WalkDir(p.Dir, func(path string, entry fs.DirEntry, err error) error {
+			if err != nil || !entry.Type().IsRegular() {
+				return err
+			}
+			content, err := os.ReadFile(path)
+			written.Write(content)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, form := range forms {
+			if bytes.Contains(written.Bytes(), []byte(form)) {
+				t.Errorf("the files or the log in %s contain the fingerprint %q", p.Dir, form)
+			}
+		}
+	}
+}
+
+func openRecord(t *testing.T, h *process) *record.Record {
+	t.Helper()
+	r, err := record.Open(filepath.Join(h.Dir, "data"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
