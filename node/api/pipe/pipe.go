@@ -102,6 +102,9 @@ func (h *handler) endpoint(run method) http.Handler {
 func (h *handler) admit(r *http.Request, run method) (any, error) {
 	ctx := r.Context()
 	s, err := h.auth.Authenticate(r)
+	if errors.Is(err, api.ErrOverloaded) { // the password may be correct
+		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
+	}
 	if err != nil {
 		name, _, _ := r.BasicAuth()
 		f := replication.FailureOf(fmt.Errorf("the sink cannot authenticate the pipe's account %.32q: %w", name, err))

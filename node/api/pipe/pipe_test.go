@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -112,6 +113,38 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	}
 	if len(s.created) != 1 || s.created[0].Replica != 2 {
 		t.Errorf("created: got %v, want one database on both hosts", s.created)
+	}
+}
+
+// slowSink hashes no password until resume is closed.
+type slowSink struct {
+	*fakeSink
+	resume chan struct{}
+}
+
+func (s slowSink) VerifyPassword(string, string) bool {
+	<-s.resume
+	return true
+}
+
+// After a restart of a hub, more sites log in than may wait for their password to be hashed.
+func TestFullLoginQueueIsNoRefusal(t *testing.T) {
+	s := slowSink{newSink(), make(chan struct{})}
+	defer close(s.resume)
+	h := &handler{auth: api.NewAuthenticator(s, nil, discardLog), host: s}
+	results := make(chan error, 90)
+	for n := range cap(results) {
+		go func() { results <- h.auth.Check(t.Context(), fmt.Sprint("site", n), "right") }()
+	}
+	if err := <-results; !errors.Is(err, api.ErrOverloaded) {
+		t.Fatalf("got %v, want a full queue", err)
+	}
+
+	r := httptest.NewRequest(http.MethodPost, "/", nil)
+	r.SetBasicAuth("root", "right")
+	_, err := h.admit(r, nil)
+	if f := replication.FailureOf(err); f.Cause != replication.Unavailable || f.Login {
+		t.Errorf("got %+v, want Unavailable", *f)
 	}
 }
 
