@@ -3,8 +3,8 @@
 // is taken away or refused instead of queued.
 //
 //   - Its connections count in a [Limiter] and are never busy, so a new connection can evict them.
-//   - Its TLS handshakes take turns at a [Gate]. A short wait is allowed there, because a router's
-//     clients all reconnect at once after a failover.
+//   - Its TLS handshakes take turns at a [Gate]. They may wait there until they are evicted, because a
+//     router's clients all reconnect at once after a failover.
 //   - Its HTTP requests pass through [Bounded] if the response must be computed. Constant responses,
 //     such as pings and static files, cost no more than a refusal.
 package connlimit

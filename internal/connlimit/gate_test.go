@@ -6,8 +6,10 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestGate(t *testing.T) {
@@ -39,10 +41,10 @@ func TestGate(t *testing.T) {
 		arrive(evicted, attacker, context.Canceled)
 		evict()
 		synctest.Wait()
-		for range maxAtGate - 1 {
+		const flood = 2000
+		for range flood {
 			arrive(t.Context(), attacker, nil)
 		}
-		arrive(t.Context(), attacker, ErrCrowded)
 		arrive(t.Context(), collector, nil)
 		if len(order) > 0 {
 			t.Errorf("%v have computed beside the first handshake", order)
@@ -50,11 +52,57 @@ func TestGate(t *testing.T) {
 
 		leave()
 		wg.Wait()
-		if at := slices.Index(order, collector); at != 0 || len(order) != maxAtGate {
-			t.Errorf("the collector was number %d of %d, want 0 of %d", at, len(order), maxAtGate)
+		if at := slices.Index(order, collector); at != 0 || len(order) != flood+1 {
+			t.Errorf("the collector was number %d of %d, want 0 of %d", at, len(order), flood+1)
 		}
 		if len(g.lines) > 0 {
 			t.Errorf("lines remain: %v", g.lines)
+		}
+	})
+}
+
+// The devices behind a router need ten times as long as each of them waits. The server learns that a client has
+// given up only after it has spent a turn on it. In the order of arrival, all turns after the first second are wasted.
+func TestGateServesImpatientFleet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const devices, turn, patience = 1000, 10 * time.Millisecond, time.Second
+		g := NewGate(1)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*devices*turn)
+		defer cancel()
+
+		var server, fleet sync.WaitGroup
+		connect := func() bool {
+			answered := make(chan struct{})
+			server.Go(func() {
+				if leave, err := g.Enter(ctx, netip.Prefix{}); err == nil {
+					time.Sleep(turn)
+					leave()
+					close(answered)
+				}
+			})
+			select {
+			case <-answered:
+				return true
+			case <-time.After(patience):
+				return false
+			}
+		}
+
+		var served atomic.Int32
+		for range devices {
+			fleet.Go(func() {
+				for ctx.Err() == nil {
+					if connect() {
+						served.Add(1)
+						return
+					}
+				}
+			})
+		}
+		fleet.Wait()
+		server.Wait()
+		if served.Load() != devices || len(g.lines) > 0 {
+			t.Errorf("%d of %d devices were served, and %d lines remain", served.Load(), devices, len(g.lines))
 		}
 	})
 }

@@ -2,11 +2,14 @@ package api
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -59,4 +62,82 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	}
 	leave()
 	ping(secure())
+}
+
+// serveBehindGate starts a server with TLS, whose handshakes wait until open is called.
+func serveBehindGate(t *testing.T, maxConns int) (addr string, open func()) {
+	t.Helper()
+	gate := connlimit.NewGate(1)
+	open, err := gate.Enter(t.Context(), netip.Prefix{})
+	vtest.Must(t, err)
+	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
+	certificates, err := OpenCertificates(cert, key, "", discardLog)
+	vtest.Must(t, err)
+	return serveTLS(t, certificates, func(s *Server) {
+		s.handshakes, s.limiter = gate, connlimit.New(maxConns)
+		s.http.ReadHeaderTimeout = time.Minute // a busy machine may be slow
+	}), open
+}
+
+// helloConn reports when a client has sent its hello, and waits for the answer.
+type helloConn struct {
+	net.Conn
+	waits func()
+}
+
+func (c helloConn) Read(b []byte) (int, error) {
+	c.waits()
+	return c.Conn.Read(b)
+}
+
+// beginPing sends a hello from the address ip. The result of the request that follows is sent to results.
+func beginPing(t *testing.T, ip, addr string, results chan<- error) {
+	t.Helper()
+	c := dialFrom(t, ip, addr)
+	vtest.Must(t, c.SetDeadline(time.Now().Add(time.Minute)))
+	hello, sent := context.WithCancel(t.Context())
+	go func() {
+		defer sent()
+		_, err := get(tls.Client(helloConn{c, sent}, &tls.Config{InsecureSkipVerify: true}), "/-/ping")
+		results <- err
+	}()
+	<-hello.Done()
+}
+
+// After a failover, the collectors behind one router connect at the same moment.
+func TestFleetBehindOneAddress(t *testing.T) {
+	const collectors = 600
+	addr, open := serveBehindGate(t, DefaultConfig().MaxConnections)
+	results := make(chan error, collectors)
+	for range collectors {
+		beginPing(t, "127.0.0.1", addr, results)
+	}
+
+	open()
+	for served := range collectors {
+		if err := <-results; err != nil {
+			t.Fatalf("after %d of %d collectors: %v", served, collectors, err)
+		}
+	}
+}
+
+// The connection limit bounds the handshakes that wait, at the expense of the address that has the most.
+func TestHandshakeFloodIsEvicted(t *testing.T) {
+	const maxConns, flood = 20, 200
+	addr, open := serveBehindGate(t, maxConns)
+	collectors, attacker := make(chan error, 2), make(chan error, flood)
+	beginPing(t, "127.0.0.2", addr, collectors)
+	for range flood {
+		beginPing(t, "127.0.0.1", addr, attacker)
+	}
+	beginPing(t, "127.0.0.3", addr, collectors)
+
+	for range flood + 2 - maxConns {
+		if err := <-attacker; err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("got %v, want a closed connection", err)
+		}
+	}
+	open()
+	vtest.Must(t, <-collectors)
+	vtest.Must(t, <-collectors)
 }
