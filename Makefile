@@ -243,6 +243,7 @@ MEASURE = $(GOTEST) -count=1 -v -timeout 1h
 
 bench-speed: bench-programs ## rates and latencies; it needs an idle machine
 	bin/bench/faults -rounds 3 -window 2s
+	$(MEASURE) ./test/bench/faults -gateways 400 -rounds 3
 	bin/bench/store
 	bin/bench/ingest -for 3s
 	$(MEASURE) ./test/bench/tsbs -run Measure \

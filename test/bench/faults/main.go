@@ -6,6 +6,7 @@
 // and in an equally long window before it.
 //
 // With -tdengine it instead compares the outage and the lost rows with those of TDengine 2.7.
+// The package's test measures a whole site instead of one client.
 package main
 
 import (
