@@ -194,6 +194,7 @@ func (b *Batch) flush() error {
 
 // resolveTables finds the chunk's tables in this host's replicas. A known series sends its tags again
 // if its table is missing there, or has lost a tag to DROP TAG. The leader then restores that value.
+// An unknown series sends no tags if its table is there. After a failover, all series are unknown.
 func (b *Batch) resolveTables() {
 	tables, finders := b.chunk.tables, map[id.Group]*catalog.Finder{}
 	for i := range tables {
@@ -219,8 +220,12 @@ func (b *Batch) resolveTables() {
 			t.local = found
 			t.handle.Store(found)
 		}
-		if t.local == nil || len(t.local.Schema().LostTagValues(t.local)) > 0 {
+		switch {
+		case t.local == nil, len(t.local.Schema().LostTagValues(t.local)) > 0:
 			t.exists = false
+		case !t.exists && t.local.IsChildOf(t.superTable):
+			t.exists = true
+			b.w.known.put(t.series)
 		}
 	}
 }
