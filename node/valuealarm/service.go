@@ -79,21 +79,34 @@ func New(c Config) *Service {
 	return s
 }
 
+// takeoverPause is how long after it has last been a follower a host starts its watchers. A pass over a large table
+// would otherwise compete with the collectors, which all reconnect then. The first pass replays that time.
+const takeoverPause = 2500 * time.Millisecond
+
 // Run starts and stops watchers until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
 	var running jobs.Set[string]
 	defer running.Reconcile(ctx, nil)
+
+	var followedAt time.Time
 	for range loop.Every(ctx, time.Second) {
-		running.Reconcile(ctx, s.watchers())
+		if !s.Leads() {
+			followedAt = time.Now()
+		}
+		var wanted map[string]func(context.Context)
+		if time.Since(followedAt) > takeoverPause {
+			wanted = s.watchers()
+		}
+		running.Reconcile(ctx, wanted)
 	}
 	return nil
 }
 
-// watchers returns the watchers that should run. A changed alarm changes the key of its table's watcher, which then
+// watchers returns the watchers that the leader runs. A changed alarm changes the key of its table's watcher, which then
 // starts again as after a failover.
 func (s *Service) watchers() map[string]func(context.Context) {
 	view := s.Host.View()
-	if len(view.Alarms) == 0 || !s.Leads() || view.IsRebuilding(false) { // a rebuild restores the targets last
+	if len(view.Alarms) == 0 || view.IsRebuilding(false) { // a rebuild restores the targets last
 		return nil
 	}
 
