@@ -10,7 +10,7 @@ import (
 // A Gate bounds the processor time of handshakes that are expensive for the server and cheap for the client.
 // Addresses take turns, so a flood delays a handshake from another address by only one of its own.
 //
-// A Gate refuses no connection, because it cannot tell a flood from the devices behind one router that reconnect
+// A Gate refuses no connection, because it cannot distinguish a flood from the devices behind one router that reconnect
 // together. The Limiter bounds the connections that wait: an eviction must end the context of Enter.
 //
 // Within an address, the connection that has waited the shortest time goes first. Otherwise a long line would
@@ -70,7 +70,7 @@ func (g *Gate) becomeFirst(ctx context.Context, from netip.Prefix) error {
 	}
 	g.mu.Lock()
 
-	// Both may have happened. A connection that advance has chosen must go on, or its line would stand still.
+	// Both may have happened. A connection that advance has chosen must proceed, or its line would stand still.
 	select {
 	case <-first:
 		return nil

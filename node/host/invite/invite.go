@@ -185,7 +185,8 @@ func (s Server) Fingerprint(view *meta.View) string {
 	}
 
 	// The names include the service address as soon as any host has it, but the Offer only after this host's restart.
-	sum := sha256.Sum256(fmt.Appendf(nil, "fingerprint %x %x %s %s", o.Files["enrolKey"], o.Files["tlsCAKey"], o.Names, config.ServiceAddress))
+	parts := fmt.Appendf(nil, "fingerprint %x %x %s %s", o.Files["enrolKey"], o.Files["tlsCAKey"], o.Names, config.ServiceAddress)
+	sum := sha256.Sum256(parts)
 	return hex.EncodeToString(sum[:])
 }
 
