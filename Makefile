@@ -153,8 +153,8 @@ fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each co
 		'out=$$($(GO) test -run="^$$" -fuzz="^$$1$$" -parallel=1 -fuzzminimizetime=10x -fuzztime=$(or $(TIME),10s) -timeout=0 $$0 2>&1) && \
 		echo "ok   $$0 $$1: $$(echo "$$out" | grep execs: | tail -1)" || { echo "FAIL $$0 $$1"; echo "$$out" | tail -40; exit 1; }'
 
-powercut: ## cut the power of a real file system under the log and the stores (root)
-	$(AS_ROOT) $(GOTEST) -count=1 -timeout 30m -run PowerCut ./internal/wal/... ./vnode/...
+powercut: ## cut the power of a real file system under the log, the stores and the small files (root)
+	$(AS_ROOT) $(GOTEST) -count=1 -timeout 30m -run PowerCut ./internal/checkfile ./internal/wal/... ./vnode/...
 
 failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
 	$(GOTEST) -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)

@@ -1,7 +1,7 @@
-// Package checkfile reads and writes small checksummed files, which are replaced atomically. A file
+// Package checkfile reads and writes small checksummed files, which survive a power cut. A file
 // consists of a magic number that includes a version, a length, a CRC32C and opaque content.
 //
-// It is not meant for frequent writes: every Write costs two syncs and a rename.
+// Every Write costs two syncs and a rename. Use [Overwrite] for a file that changes every few seconds.
 package checkfile
 
 import (

@@ -13,6 +13,7 @@ import (
 //
 // Invariant: a mirror that passes its checksum has the current content of its file. It is therefore
 // removed before the file is replaced, and may be missing or incomplete at any time. UpdateMirror restores it.
+// The files of Overwrite have a weaker invariant, and share only ReadMirrored.
 
 // MirrorSuffix turns the name of a file into that of its mirror.
 const MirrorSuffix = ".mirror"

@@ -105,7 +105,7 @@ type fileKind struct {
 func TestDamageInEachFile(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]fileKind{
-		"caches":              {patterns: "view clock sightings senders history/*"},
+		"caches":              {patterns: "view clock sightings* senders history/*"},
 		"wal":                 {patterns: "wal/*.wal", code: "DISK_DAMAGED", text: ".wal"},
 		"newest wal":          {patterns: "wal/*.wal", crashes: true, code: "FAULTY", text: "its log is lost", losesRows: true},
 		"rows":                {patterns: "vnode/*/*/*.rows", code: "DISK_DAMAGED", text: "rows of", losesRows: true},

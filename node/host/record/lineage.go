@@ -25,6 +25,9 @@ import (
 // restored from a backup or cloned is stale: it may have lost votes and entries that it had
 // acknowledged. It cannot detect that itself, so each host saves the last lineage that it saw of
 // each peer, and rejects a peer whose lineage does not continue it.
+//
+// A power cut during a save leaves the previous one. That accuses no peer: a lineage that continues what
+// was seen last also continues everything that was seen before.
 
 var lineagesMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'E', 'E', 'N', '1'}
 
@@ -63,12 +66,12 @@ type lineageEntry struct {
 	peer.LastSeen
 }
 
-// OpenLineages loads the lineages saved in dir. If the file is unreadable, it logs an error and
+// OpenLineages loads the lineages saved in dir. If the file and its mirror are unreadable, it logs an error and
 // starts empty, since only the detection of stale directories is weakened.
 func OpenLineages(dir string, log *slog.Logger) *Lineages {
 	s := &Lineages{path: filepath.Join(dir, lineagesName), log: log, wake: loop.NewWaker()}
 	s.mu.seen, s.mu.stale = map[id.UUID]peer.LastSeen{}, map[id.UUID]error{}
-	b, err := checkfile.Read(s.path, lineagesMagic)
+	b, err := checkfile.ReadMirrored(s.path, checkfile.Reader(lineagesMagic))
 	if errors.Is(err, fs.ErrNotExist) {
 		return s
 	}
@@ -203,7 +206,7 @@ func (ls *Lineages) save() {
 	slices.SortFunc(list, func(a, b lineageEntry) int { return slices.Compare(a.UUID[:], b.UUID[:]) })
 	b, err := json.Marshal(list)
 	if err == nil {
-		err = checkfile.Write(ls.path, lineagesMagic, b)
+		err = checkfile.Overwrite(ls.path, lineagesMagic, b)
 	}
 	if err != nil {
 		if !ls.saveFailed {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -137,5 +138,40 @@ func TestLineageSaveFailureIsLoggedOnce(t *testing.T) {
 	}
 	if n := strings.Count(out.String(), "\n"); n != 2 {
 		t.Errorf("%d lines after saving succeeds again, want 2:\n%s", n, &out)
+	}
+}
+
+// A power cut may garble the page of either copy. The other one must still detect a stale directory, and accept the true one.
+func TestLineagesSurviveGarbledPage(t *testing.T) {
+	first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 21, Sequence: 5}}
+	const peers = 50
+	for _, garbled := range []string{lineagesName, lineagesName + checkfile.MirrorSuffix} {
+		dir := t.TempDir()
+		s := OpenLineages(dir, discardLog)
+		for _, sequence := range []uint64{9, 10} {
+			for i := range byte(peers) {
+				if err := s.Verify(1, id.UUID{1 + i}, first); err != nil {
+					t.Fatal(err)
+				}
+				s.ObserveSequence(peer.Remote{UUID: id.UUID{1 + i}, Start: first.Start}, sequence)
+			}
+			s.save()
+		}
+
+		// Release 0.4.0 reads only this file, in this way.
+		if content, err := checkfile.Read(s.path, lineagesMagic); strings.Count(string(content), `"Highest":10`) != peers {
+			t.Errorf("after a downgrade: %s, %v", content, err)
+		}
+
+		if err := os.WriteFile(filepath.Join(dir, garbled), bytes.Repeat([]byte{0xa5}, 4096), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s = OpenLineages(dir, discardLog)
+		if err := s.Verify(1, id.UUID{peers}, first.Next(22, 9)); err == nil {
+			t.Errorf("%s is garbled: a stale directory is accepted", garbled)
+		}
+		if err := s.Verify(1, id.UUID{peers}, first.Next(23, 10)); err != nil {
+			t.Errorf("%s is garbled: the current directory is rejected: %v", garbled, err)
+		}
 	}
 }

@@ -4,20 +4,17 @@
 // of the latest mark whose index it has applied. Losing marks, or entries of the log, therefore makes
 // that time earlier and never later.
 //
-// The marks are stored in two checksummed files with the same format, a list of little-endian Marks.
-// One is overwritten at every Save and never synced, so it costs a disk write only at the kernel's
-// writeback, about every 30 s. A power cut can tear it, so the other is replaced atomically every few minutes.
+// The marks are stored in a checksummed file, as a list of little-endian Marks. Every Save overwrites it,
+// but it is synced and mirrored only every few minutes. A power cut can lose the marks since then.
 package watermark
 
 import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -29,8 +26,7 @@ import (
 )
 
 const (
-	recentName   = "watermarks"
-	syncedName   = "watermarks.synced"
+	fileName     = "watermarks"
 	syncInterval = 5 * time.Minute
 	// maxMarks is the number of marks for each group. After a crash the newest ones may be ahead of the
 	// replica, because the commit index is written lazily.
@@ -48,7 +44,7 @@ type Mark struct {
 
 // A Table holds the latest marks of each group. It is safe for concurrent use, but only one goroutine may call Save.
 type Table struct {
-	dir      string
+	path     string
 	syncedAt time.Time // owned by the caller of Save
 
 	mu    sync.Mutex
@@ -57,9 +53,9 @@ type Table struct {
 
 // Open loads the marks in dir. It logs and ignores a damaged file.
 func Open(dir string, log *slog.Logger) *Table {
-	t := &Table{dir: dir, marks: map[id.Group][]Mark{}}
-	for _, name := range []string{syncedName, recentName} {
-		marks, err := read(filepath.Join(dir, name))
+	t := &Table{path: filepath.Join(dir, fileName), marks: map[id.Group][]Mark{}}
+	for _, path := range []string{t.path + checkfile.MirrorSuffix, t.path} { // a replica may have reached only the older marks
+		marks, err := read(path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			log.Info("ignoring a file of watermarks", "err", err)
 		}
@@ -116,26 +112,9 @@ func (t *Table) Save(keep func(id.Group) bool) error {
 	if err != nil {
 		return fmt.Errorf("encode watermarks: %w", err)
 	}
-	image := checkfile.Encode(magic, content)
-	if time.Since(t.syncedAt) >= syncInterval {
-		t.syncedAt = time.Now()
-		err = checkfile.Replace(filepath.Join(t.dir, syncedName), image)
+	if time.Since(t.syncedAt) < syncInterval {
+		return checkfile.OverwriteUnsynced(t.path, magic, content)
 	}
-	return errors.Join(err, overwrite(filepath.Join(t.dir, recentName), image))
-}
-
-// overwrite writes b in place. os.WriteFile first empties the file, which makes ext4 and XFS flush it at the close.
-func overwrite(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	size, err := f.Seek(0, io.SeekEnd)
-	if err == nil {
-		_, err = f.WriteAt(b, 0)
-	}
-	if err == nil && size > int64(len(b)) {
-		err = f.Truncate(int64(len(b)))
-	}
-	return errors.Join(err, f.Close())
+	t.syncedAt = time.Now()
+	return checkfile.Overwrite(t.path, magic, content)
 }

@@ -68,12 +68,12 @@ func TestRestart(t *testing.T) {
 	must(t, table.Save(func(g id.Group) bool { return g == group }))
 	expect(t, open(dir), 5, 2)
 
-	image, err := os.ReadFile(filepath.Join(dir, recentName))
+	image, err := os.ReadFile(filepath.Join(dir, fileName))
 	must(t, err)
 	golden.CheckFormat(t, "watermarks", image)
 
 	// A power cut tears the file that is not synced.
-	must(t, os.WriteFile(filepath.Join(dir, recentName), image[:len(image)-1], 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, fileName), image[:len(image)-1], 0o600))
 	expect(t, open(dir), 5, 1)
 }
 
@@ -82,7 +82,7 @@ func FuzzOpen(tf *testing.F) {
 	f.Add([]byte("\x02\x00\x00\x00indexes.and time"))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		dir := t.TempDir()
-		must(t, os.WriteFile(filepath.Join(dir, recentName), checkfile.Encode(magic, content), 0o600))
+		must(t, os.WriteFile(filepath.Join(dir, fileName), checkfile.Encode(magic, content), 0o600))
 		table := open(dir)
 		table.Add(Mark{group, 0, 9}, 0)
 		expect(t, table, 0, 9)
