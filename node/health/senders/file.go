@@ -19,10 +19,16 @@ import (
 
 var fileMagic = checkfile.Magic([]byte("TARSEND1"))
 
-// Changed totals are saved every saveInterval, and a new address after at most minSavePause.
+// How soon a change is saved depends on what its loss in a crash of all hosts would do.
 const (
-	saveInterval = 10 * time.Second
+	// minSavePause applies to a new address.
 	minSavePause = time.Second
+	// rareSaveInterval applies to an event after a long pause. Without it, a sender that writes every ten minutes
+	// would seem to be silent for twenty.
+	rareSaveInterval = 10 * time.Second
+	// saveInterval applies to the events that keep repeating. The age of the file counts as part of the outage, so
+	// their senders get that much more time to write again.
+	saveInterval = maxReconnectTime
 )
 
 // maxReconnectTime is how long collectors may need to start and deliver after a power cut.
@@ -93,18 +99,33 @@ func (t *Table) startSaving(ctx context.Context) (wait func()) {
 // keepSaving saves the totals until ctx ends, and then once more.
 func (t *Table) keepSaving(ctx context.Context) {
 	log := loglimit.New(t.config.Log)
+	var savedAt time.Time
 	for running := true; running; {
 		select {
 		case <-ctx.Done():
 			running = false
 		case <-t.saveSoon:
-		case <-time.After(saveInterval - minSavePause):
+		case <-time.After(rareSaveInterval - minSavePause):
+			if !t.rare.Swap(false) && time.Since(savedAt) < saveInterval {
+				continue
+			}
 		}
+
+		savedAt = time.Now()
 		if err := t.save(); err != nil {
 			log.Warn("sender totals not saved", "err", err)
 		}
 		_ = loop.Pause(ctx, minSavePause) // the next iteration handles the end of ctx
 	}
+}
+
+// recordEvent sets last, the time of an account's last write or discarded sample, to now.
+func (t *Table) recordEvent(last *time.Time, now time.Time) {
+	t.unsaved.Store(true)
+	if ageOf(*last, now) > saveInterval/2 {
+		t.rare.Store(true)
+	}
+	*last = now
 }
 
 // save writes the file if the totals have changed.

@@ -65,6 +65,7 @@ type Config struct {
 type Table struct {
 	config   Config
 	unsaved  atomic.Bool // the totals differ from the file
+	rare     atomic.Bool // the difference includes an event after a long pause
 	saveSoon loop.Waker
 
 	mu struct {
@@ -123,8 +124,8 @@ func (t *Table) Stored(k Key, rows int64) {
 	d := t.totalsLocked(k.Database, now)
 	d.stored.add(now, rows)
 	a := d.account(k.Account)
-	d.written, a.written = now, now
-	t.unsaved.Store(true)
+	d.written = now
+	t.recordEvent(&a.written, now)
 	if a.addAddress(e.key.Address, now) {
 		t.saveSoon.Wake()
 	}
@@ -174,9 +175,9 @@ func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, 
 	if discards(e, now) {
 		d := t.totalsLocked(database, now)
 		a := d.account(k.Account)
-		d.discarded, a.discarded = now, now
+		d.discarded = now
 		a.reason = "from " + k.Address + ": " + reason
-		t.unsaved.Store(true)
+		t.recordEvent(&a.discarded, now)
 	}
 }
 

@@ -1,6 +1,7 @@
 package senders
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -185,6 +186,46 @@ func TestAccountsSurviveFailoverAndRestart(t *testing.T) {
 			t.Errorf("three minutes later: %+v", d)
 		}
 	})
+}
+
+// A steady sender causes few saves. The write of a rare one is saved soon, or a crash would make it seem silent.
+func TestWhenTotalsAreSaved(t *testing.T) {
+	for _, c := range []struct {
+		period     time.Duration
+		maxSaves   int
+		maxUnsaved time.Duration
+	}{
+		{period: time.Second, maxSaves: 31, maxUnsaved: 130 * time.Second},
+		{period: 10 * time.Minute, maxSaves: 12, maxUnsaved: 10 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, _ := newPair(t)
+			defer start(t, a)()
+
+			var file []byte
+			var unsavedSince time.Time
+			saves := 0
+			for elapsed := time.Duration(0); elapsed < time.Hour; elapsed += time.Second {
+				if elapsed%c.period == 0 {
+					a.Stored(feeder, 1)
+					unsavedSince = cmp.Or(unsavedSince, time.Now())
+				}
+				time.Sleep(time.Second)
+				synctest.Wait()
+
+				if now, _ := os.ReadFile(a.path()); !slices.Equal(now, file) {
+					file, unsavedSince = now, time.Time{}
+					saves++
+				}
+				if !unsavedSince.IsZero() && time.Since(unsavedSince) > c.maxUnsaved {
+					t.Fatalf("a write every %v is not saved within %v", c.period, c.maxUnsaved)
+				}
+			}
+			if saves > c.maxSaves {
+				t.Errorf("a write every %v causes %d saves in an hour, want at most %d", c.period, saves, c.maxSaves)
+			}
+		})
+	}
 }
 
 func TestWhichAccountsAreExpected(t *testing.T) {
