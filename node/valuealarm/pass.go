@@ -228,11 +228,12 @@ func (p *pass) record(ctx context.Context) error {
 	rows = append(rows, history...)
 
 	p.uptime.to = p.watcher.now()
-	if len(rows) == 0 && p.uptime.to-p.storedAt < int64(uptimeInterval) {
-		return nil
+	if len(rows) > 0 {
+		if err := p.write(ctx, rows); err != nil {
+			return err
+		}
 	}
-	p.storedAt = p.uptime.to
-	return p.write(ctx, append(rows, uptimeRow(p.name, p.uptime)))
+	return p.uptimes.add(p.name, p.uptime)
 }
 
 // take takes a token from a bucket that holds up to burst, and gains one in each interval.

@@ -62,6 +62,7 @@ type Config struct {
 type Service struct {
 	Config
 	watching atomic.Int64 // the number of running watchers
+	uptimes  *uptimeQueue
 
 	mu         sync.Mutex
 	failures   map[string]string // why each alarm's last pass has failed, or ""; only for those that this host evaluates
@@ -70,7 +71,7 @@ type Service struct {
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
 func New(c Config) *Service {
-	s := &Service{Config: c, failures: map[string]string{}}
+	s := &Service{Config: c, uptimes: newUptimeQueue(), failures: map[string]string{}}
 	query.Handle(c.Engine, &sql.CreateAlarm{}, s.runCreate)
 	query.Handle(c.Engine, &sql.DropAlarm{}, s.runDrop)
 	query.Handle(c.Engine, &sql.ClearAlarm{}, s.runClear)
@@ -85,6 +86,10 @@ const takeoverPause = 2500 * time.Millisecond
 
 // Run starts and stops watchers until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
+	var storing sync.WaitGroup
+	defer storing.Wait()
+	storing.Go(func() { s.uptimes.run(ctx, s.write) })
+
 	var running jobs.Set[string]
 	defer running.Reconcile(ctx, nil)
 

@@ -27,8 +27,6 @@ const (
 
 	// minOutage is the shortest time between two passes that SILENT does not count.
 	minOutage = maxRest + 4*time.Second
-	// uptimeInterval is how often a watcher without events stores that it is running.
-	uptimeInterval = 4 * time.Second
 )
 
 // A watcher evaluates the alarms of one table. It belongs to the goroutine of run.
@@ -39,11 +37,10 @@ type watcher struct {
 
 	// load sets these fields.
 	table
-	from     int64                        // the start of the next replay
-	tracks   map[string]map[string]*track // by child table and alarm; nil if load must run
-	outages  []period
-	uptime   period // the current one, up to the end of the last pass
-	storedAt int64  // uptime.to as the history has it
+	from    int64                        // the start of the next replay
+	tracks  map[string]map[string]*track // by child table and alarm; nil if load must run
+	outages []period
+	uptime  period // the current one, up to the end of the last pass
 }
 
 // run runs passes until ctx ends.
@@ -118,7 +115,6 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 		uptimes = append(uptimes, period{from: now})
 	}
 	w.uptime = uptimes[len(uptimes)-1]
-	w.storedAt = 0
 	w.outages = nil
 	for i, next := range uptimes[1:] {
 		w.outages = append(w.outages, period{uptimes[i].to, next.from})
