@@ -26,7 +26,8 @@
 //
 // A segment is recycled once none of its entries is needed and a durable summary (see below) no
 // longer lists it. An idle group could keep a whole segment for a few entries, so Maintain copies
-// those into the active segment (copyforward.go).
+// those into the active segment (copyforward.go). While the disk has ample space, the log keeps two
+// more spares than it needs, so that a steady load fills no new segments with zeros.
 //
 // A full disk is recoverable. The log then rejects entries with [ErrFull], and uses a reserve of
 // spare segments for other records, such as votes and the compactions that free space. After any

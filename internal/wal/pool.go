@@ -96,11 +96,17 @@ func (l *Log) Maintain() (did bool, err error) {
 		return false, err
 	}
 
+	maxSpares := l.maxSpares()
+
 	l.mu.Lock()
 	err = l.mu.err
 	p := &l.mu.pool
-	// The goal is Reserve+1 spares: the reserve, and one for the next rollover.
-	needsSpare := len(p.spares) <= l.opt.Reserve                               // an obsolete segment should be recycled, not deleted
+	if len(p.spares) > maxSpares {
+		p.dead = append(p.dead, p.spares[maxSpares:]...)
+		p.spares = p.spares[:maxSpares]
+	}
+	// The log needs Reserve+1 spares: the reserve, and one for the next rollover.
+	needsSpare := len(p.spares) < maxSpares                                    // an obsolete segment should be recycled, not deleted
 	needsNewFile := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve // recycling will not be enough: create a spare
 	dead := p.takeDead()
 	l.mu.Unlock()
@@ -126,6 +132,24 @@ func (l *Log) Maintain() (did bool, err error) {
 	}
 	l.copyTailsForward()
 	return l.rollToFree(), nil
+}
+
+const (
+	// surplusSpares is how many spares are kept beyond those that the log needs. Compactions free segments in bursts.
+	// A segment that is deleted then must be replaced before the next burst, and its zeros double the bytes written.
+	surplusSpares = 2
+	// ampleSegments is the free disk space, in segments, below which the surplus is deleted. With 2 GiB for segments of
+	// 64 MiB, that usually happens before a host begins to free other space or to reject rows.
+	ampleSegments = 32
+)
+
+// maxSpares returns how many spares the log may keep. It keeps no surplus if the free space is unknown.
+func (l *Log) maxSpares() int {
+	needed := l.opt.Reserve + 1
+	if free, known := l.freeBytes(); known && free >= ampleSegments*uint64(l.opt.SegmentBytes) {
+		return needed + surplusSpares
+	}
+	return needed
 }
 
 // reusable reports whether s is intact, and close enough to the standard size to be recycled. A segment grows
@@ -243,12 +267,17 @@ const minFreeBytes = 16 << 20
 // hasSpaceForSpare reports whether there is enough disk space to preallocate a segment. It returns true
 // if the free space is unknown.
 func (l *Log) hasSpaceForSpare() bool {
+	free, known := l.freeBytes()
+	return !known || free >= uint64(l.opt.SegmentBytes)+minFreeBytes
+}
+
+func (l *Log) freeBytes() (free uint64, known bool) {
 	fs, ok := l.fs.(SpaceReporter)
 	if !ok {
-		return true
+		return 0, false
 	}
 	free, err := fs.FreeBytes()
-	return err != nil || free >= uint64(l.opt.SegmentBytes)+minFreeBytes
+	return free, err == nil
 }
 
 // fillStep writes and syncs the next zeros of the new spare, and creates its file if necessary.
@@ -287,7 +316,7 @@ func (l *Log) finishSpare() error {
 	}
 	l.newSpare = nil
 	if err := l.fs.SyncDir(); err != nil {
-		return err
+		return errors.Join(err, s.file.Close())
 	}
 	l.addSpare(s)
 	return nil

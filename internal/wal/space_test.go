@@ -259,3 +259,102 @@ func TestPinnedCountsSegments(t *testing.T) {
 		}
 	}
 }
+
+// createCountingDisk counts the segments that are filled with zeros.
+type createCountingDisk struct {
+	freeSpaceDisk
+	created int
+}
+
+func (d *createCountingDisk) Create(name string) (wal.File, error) {
+	d.created++
+	return d.Disk.Create(name)
+}
+
+// TestSurplusSpares compacts a little more than two segments at a time, as the hourly flush of a plant does. The log
+// must recycle them while the disk has space, and give them back when it has not.
+func TestSurplusSpares(t *testing.T) {
+	const segmentBytes = 64 << 10
+	disk := &createCountingDisk{freeSpaceDisk: freeSpaceDisk{Disk: waltest.NewDisk(1), free: 1 << 30}}
+	opt := wal.Options{SegmentBytes: segmentBytes}
+	l := open(t, disk, opt)
+	next := id.Index(1)
+	runHours := func(hours int) {
+		for range hours {
+			for range 35 {
+				put(t, l, wal.Op{Group: 1, Entries: run(next, 10, 1, 400)})
+				maintain(t, l)
+				next += 10
+			}
+			put(t, l, wal.Op{Group: 1, Compact: next - 2})
+			for range 3 {
+				maintain(t, l)
+				put(t, l)
+			}
+		}
+	}
+
+	runHours(10)
+	disk.created = 0
+	runHours(30)
+	if disk.created > 0 {
+		t.Errorf("a steady load has created %d more segments", disk.created)
+	}
+
+	used := disk.Used()
+	disk.free = 8 * segmentBytes
+	maintain(t, l)
+	if _, spares := l.Segments(); spares != 3 || disk.Used() > used-segmentBytes || l.Full() {
+		t.Errorf("on a nearly full disk: %d spares, %d bytes freed, full: %v; want 3, a segment or more, and false",
+			spares, used-disk.Used(), l.Full())
+	}
+
+	// The numbers of the deleted spares are missing from the sequence.
+	runHours(3)
+	disk.PowerOff()
+	entries(t, open(t, disk, opt), 1, next-1, next)
+}
+
+// handleCountingDisk counts the open files, and fails SyncDir on request.
+type handleCountingDisk struct {
+	*waltest.Disk
+	handles    int
+	syncDirErr error
+}
+
+type countedFile struct {
+	wal.File
+	disk *handleCountingDisk
+}
+
+func (d *handleCountingDisk) Create(name string) (wal.File, error) {
+	f, err := d.Disk.Create(name)
+	if err != nil {
+		return nil, err
+	}
+	d.handles++
+	return countedFile{f, d}, nil
+}
+
+func (d *handleCountingDisk) SyncDir() error { return errors.Join(d.syncDirErr, d.Disk.SyncDir()) }
+
+func (f countedFile) Close() error {
+	f.disk.handles--
+	return f.File.Close()
+}
+
+func TestFailedSpareIsClosed(t *testing.T) {
+	disk := &handleCountingDisk{Disk: waltest.NewDisk(1)}
+	l := open(t, disk, wal.Options{SegmentBytes: 64 << 10})
+	if _, err := l.Maintain(); err != nil {
+		t.Fatal(err)
+	}
+
+	disk.syncDirErr = errors.New("injected")
+	if _, err := l.Maintain(); !errors.Is(err, disk.syncDirErr) {
+		t.Fatalf("got %v, want the error of SyncDir", err)
+	}
+	if err := l.Abandon(); err != nil || disk.handles != 0 {
+		t.Errorf("%d files stay open; error: %v", disk.handles, err)
+	}
+}
