@@ -39,6 +39,7 @@ var (
 	sensors     = flag.Duration("sensors", 0, "instead of the cases, measure the cost of sensors that report for this long")
 	sensorCount = flag.Int("count", 10_000, "with -sensors, the number of sensors")
 	backfill    = flag.Bool("backfill", false, "with -sensors, send past readings without pauses")
+	watched     = flag.Bool("watched", false, "with -sensors, add a stream and an alarm on all sensors")
 )
 
 // load is one benchmark case: the number of connections, the size of a statement, and the host.
@@ -70,7 +71,8 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	r, err := rig.New(dir, rig.Options{Bin: *bin, Config: []string{*config}})
+	ownDisks := *sensors > 0 // to count the bytes that they receive
+	r, err := rig.New(dir, rig.Options{Bin: *bin, Config: []string{*config}, Disks: ownDisks, FullBlocks: true, LogsOnDisk: ownDisks})
 	if err != nil {
 		return err
 	}

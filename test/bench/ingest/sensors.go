@@ -23,6 +23,9 @@ const (
 	maxJitterMillis = 20
 
 	startUpTime = 30 * time.Second // a new host fills its first WAL segments with zeros
+
+	// writebackInterval is how long Linux by default keeps data that was not synced in memory.
+	writebackInterval = 30 * time.Second
 )
 
 // A plant has sensors whose values drift slowly, and are reported with two decimals.
@@ -63,7 +66,27 @@ func (p *plant) report(ctx context.Context, length time.Duration) error {
 	return nil
 }
 
-// usage is what a process has used since it started.
+// watch creates a stream and an alarm, and reports until they have created their tables.
+func (p *plant) watch(ctx context.Context) error {
+	for _, statement := range []string{
+		"CREATE STREAM minutes INTO d.plant_1m AS SELECT _wstart, AVG(value) mean FROM d.plant PARTITION BY tbname INTERVAL(1m)",
+		"CREATE ALARM dead_sensor ON d.plant WHEN SILENT FOR 15m",
+	} {
+		if _, err := p.client.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("%s: %w", statement, err)
+		}
+	}
+	return p.report(ctx, time.Minute+sensorInterval)
+}
+
+func syncDisks(r *rig.Rig, names []string) (err error) {
+	for _, name := range names {
+		err = errors.Join(err, r.SyncDisk(name))
+	}
+	return err
+}
+
+// usage is what a machine has used since it started. writtenBytes includes the journal of its file system.
 type usage struct {
 	cpu                     time.Duration
 	writtenBytes, peakBytes uint64
@@ -74,7 +97,7 @@ func usageOf(r *rig.Rig, names []string) ([]usage, error) {
 	for i, name := range names {
 		var cpuErr, diskErr, memoryErr error
 		all[i].cpu, cpuErr = r.CPUTime(name)
-		all[i].writtenBytes, diskErr = r.WrittenBytes(name)
+		all[i].writtenBytes, diskErr = r.DiskWritten(name)
 		all[i].peakBytes, memoryErr = rig.PeakMemory(r.Pid(name))
 		if err := errors.Join(cpuErr, diskErr, memoryErr); err != nil {
 			return nil, err
@@ -100,13 +123,25 @@ func (b *bench) measureSensors(ctx context.Context, dir string) error {
 	if err := p.report(ctx, sensorInterval); err != nil { // creates the tables
 		return err
 	}
+	if *watched {
+		if err := p.watch(ctx); err != nil {
+			return err
+		}
+	}
+
 	names := []string{b.leader, b.other, rig.Arbitrator}
+	if err := syncDisks(b.rig, names); err != nil {
+		return err
+	}
 	before, err := usageOf(b.rig, names)
 	if err != nil {
 		return err
 	}
-	if err := p.report(ctx, *sensors); err != nil {
-		return err
+	for left := *sensors; left > 0; left -= writebackInterval {
+		// The syncs make the result independent of this machine's vm.dirty_expire_centisecs.
+		if err := errors.Join(p.report(ctx, min(left, writebackInterval)), syncDisks(b.rig, names)); err != nil {
+			return err
+		}
 	}
 	after, err := usageOf(b.rig, names)
 	if err != nil {

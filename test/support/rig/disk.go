@@ -123,6 +123,9 @@ func (r *Rig) DiskUsed(name string) (int64, error) {
 // its file system.
 func (r *Rig) DiskWritten(name string) (uint64, error) { return DiskWritten(r.disks[name].dir) }
 
+// SyncDisk writes everything in the page cache of a machine's file system to its disk.
+func (r *Rig) SyncDisk(name string) error { return run("sync --file-system " + r.disks[name].dir) }
+
 // fillerName is the name of the file that FillDisk creates.
 const fillerName = "filler"
 

@@ -162,12 +162,6 @@ func (r *Rig) ResidentBytes(name string) (uint64, error) {
 	return resident, err
 }
 
-// WrittenBytes returns how much a machine's process has written to disks, in whole pages. It does not
-// include the journal of the file system.
-func (r *Rig) WrittenBytes(name string) (uint64, error) {
-	return procValue(fmt.Sprintf("/proc/%d/io", r.Pid(name)), "write_bytes: %d")
-}
-
 // InputBytes returns how much a process has read from sockets and files together.
 func InputBytes(pid int) (uint64, error) {
 	return procValue(fmt.Sprintf("/proc/%d/io", pid), "rchar: %d")
