@@ -117,7 +117,7 @@ func run(ctx context.Context) (err error) {
 // prepare starts a cluster with one table for each connection, and returns the leader and the other
 // host.
 func prepare(ctx context.Context, r *rig.Rig) (leader, other string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
 	if err := r.Up(ctx); err != nil {
 		return "", "", err
@@ -125,7 +125,7 @@ func prepare(ctx context.Context, r *rig.Rig) (leader, other string, err error) 
 	if err := r.SQL(ctx, rig.A, fmt.Sprintf("CREATE DATABASE d REPLICA 2 VGROUPS %d", *vgroups)); err != nil {
 		return "", "", err
 	}
-	for c := range maxConnections {
+	for c := 0; c < maxConnections && *sensors == 0; c++ { // sensors create their own tables
 		if err := r.SQL(ctx, rig.A, fmt.Sprintf("CREATE TABLE d.t%d (ts TIMESTAMP, v DOUBLE, n BIGINT)", c)); err != nil {
 			return "", "", err
 		}
