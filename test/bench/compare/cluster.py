@@ -32,9 +32,9 @@ class Cluster(abc.ABC):
 
     user = "root"  # the account that runs the product
 
-    def __init__(self, directory, short_timers, slow_syncs):
+    def __init__(self, directory, options, slow_syncs):
         self.machines = Machines(directory, self.user, slow_syncs)
-        self.short_timers = short_timers
+        self.options = options  # of the command line
 
     def start(self, name):
         self.machines.boot(name, self.command(name))
@@ -64,11 +64,11 @@ class Cluster(abc.ABC):
     def connect(self, name, timeout=None):
         """Return a connection, which waits at most timeout seconds for each response. It has these methods:
 
-        query(sql)            run a statement, and return its rows
-        insert(sensor, n)     write a new row
-        upsert(sensor, n)     write a row that an earlier attempt may have written
-        format_batch(values)  return the text of a batch, with a row for each item of the dictionary {sensor: v}
-        insert_batch(text, n) write that batch as row number n of its sensors
+        query(sql)             run a statement, and return its rows
+        insert(sensor, n)      write a new row
+        upsert(sensor, n)      write a row that an earlier attempt may have written
+        format_batch(values)   return the text of a batch, with a row for each item of the dictionary {sensor: v}
+        insert_batch(text, n)  write that batch at the timestamp of row number n
         close()
         """
 

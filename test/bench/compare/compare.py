@@ -12,6 +12,7 @@ job does not finish, or if tnode loses a row. docs/benchmarks/compared.md has th
 """
 
 import argparse
+import collections
 import importlib
 import importlib.util
 import json
@@ -33,6 +34,9 @@ from machines import MACHINES, retry
 JOB_TIMEOUT_SECONDS = 900
 JOB_ARGUMENT = "--run-job"
 
+TITLES = {"tnode": "tnode", "postgres": "PostgreSQL", "galera": "Galera"}
+COSTS = {"writes": costs.writes, "syncs": costs.syncs, "idle": costs.idle}
+
 # The Debian packages of each product, by a program or a Python module that they contain.
 COMMON_PROGRAMS = {"ip": "iproute2", "nft": "nftables", "sysctl": "procps", "setpriv": "util-linux"}
 PROGRAMS = {
@@ -46,14 +50,16 @@ MODULES = {
     "galera": {"pymysql": "python3-pymysql"},
 }
 
+Job = collections.namedtuple("Job", ["product", "measurement", "fault"])
+
 
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("measurements", nargs="+", choices=["faults", "writes", "syncs", "idle"], metavar="measurement", help="see above")
-    add("--products", nargs="+", choices=list(PROGRAMS), default=list(PROGRAMS), help="default: all")
+    add("measurements", nargs="+", choices=["faults", *COSTS], metavar="measurement", help="see above")
+    add("--products", nargs="+", choices=list(TITLES), default=list(TITLES), help="default: all")
     add("--bin", default="bin", type=os.path.abspath, help="directory of tnode and tarbitrator (default: bin)")
-    add("--fault", default="", help="measure only the faults whose name contains this")
+    add("--faults", nargs="+", choices=list(faults.FAULTS), default=list(faults.FAULTS), metavar="NAME", help="as in the table")
     add("--window", default=40, type=int, metavar="SECONDS", help="time from a fault to its repair (default: 40)")
     add("--short-timers", action="store_true", help="let PostgreSQL and Galera detect failures sooner")
     add("--jobs", default=3, type=int, help="clusters that run at once for faults and idle (default: 3)")
@@ -74,77 +80,75 @@ def check_installation(options):
         sys.exit(f"{options.bin}/tnode does not exist; run make build, or set --bin")
 
 
-def run_job(directory, product, measurement, fault, options):
+def run_job(job, directory, options):
     """Create a cluster and measure it. Return the cells by their rows' labels, and whether the job has passed."""
     # A product's module is imported only now, because it needs the product's driver.
-    cluster_type = getattr(importlib.import_module(product), product.capitalize())
-    cluster = cluster_type(Path(directory), options.short_timers, slow_syncs=measurement == "syncs")
-    if product == "tnode":
-        cluster.programs = Path(options.bin)
-
-    cluster.create(costs.SENSORS if measurement == "writes" else faults.SENSORS)
+    cluster_type = getattr(importlib.import_module(job.product), job.product.capitalize())
+    cluster = cluster_type(directory, options, slow_syncs=job.measurement == "syncs")
+    cluster.create(costs.SENSORS if job.measurement == "writes" else faults.SENSORS)
     retry("a healthy cluster", cluster.is_healthy)
 
-    if measurement == "faults":
-        cell, lost = faults.measure(cluster, fault, options.window)
-        return {fault: cell}, lost == 0 or product != "tnode"
-    return dict(getattr(costs, measurement)(cluster)), True
+    if job.measurement != "faults":
+        return dict(COSTS[job.measurement](cluster)), True
+
+    cell, lost = faults.measure(cluster, job.fault, options.window)
+    tnode_lost_rows = job.product == "tnode" and lost > 0
+    return {job.fault: cell}, not tnode_lost_rows
 
 
-def job_main(job):
+def job_main(job, directory, options):
     """Run as process 1 of new namespaces. On exit, the kernel kills the cluster and removes its network."""
-    options = argparse.Namespace(**job.pop("options"))
     try:
-        print(json.dumps(run_job(**job, options=options)), flush=True)
-    except Exception:
+        result = run_job(Job(*job), Path(directory), argparse.Namespace(**options))
+    except BaseException:
         traceback.print_exc()
-        os._exit(1)
-    os._exit(0)  # without waiting for threads
+        os._exit(1)  # without waiting for the clients' threads
+    print(json.dumps(result))
 
 
-def launch(product, measurement, fault, options):
-    """Call run_job in new namespaces. If the job fails, keep the logs of its machines."""
+def launch(job, options):
+    """Call run_job in new namespaces, and return its result. If the job fails, keep the logs of its machines."""
     directory = Path(tempfile.mkdtemp(prefix="compare-"))
     directory.chmod(0o755)  # for the accounts postgres and mysql
-    job = {"directory": str(directory), "product": product, "measurement": measurement, "fault": fault, "options": vars(options)}
+    label = job.fault or job.measurement
 
     argv = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
-    argv += [sys.executable, Path(__file__).resolve(), JOB_ARGUMENT, json.dumps(job)]
+    argv += [sys.executable, Path(__file__).resolve(), JOB_ARGUMENT, json.dumps([job, str(directory), vars(options)])]
     try:
         cells, passed = json.loads(subprocess.check_output(argv, timeout=JOB_TIMEOUT_SECONDS))
     except subprocess.SubprocessError:
-        cells, passed = {fault or measurement: "did not finish"}, False
+        cells, passed = {label: "did not finish"}, False
 
     if passed:
         shutil.rmtree(directory)
     else:
         for name in MACHINES:
             shutil.rmtree(directory / name, ignore_errors=True)
-        print(f"{product}: {fault or measurement} failed; the logs are in {directory}", file=sys.stderr)
+        print(f"{TITLES[job.product]}: {label} failed; the logs are in {directory}", file=sys.stderr)
     return cells, passed
 
 
 def print_table(measurement, options):
     """Run all jobs of a measurement, and print a column for each product. Report whether all jobs have passed."""
-    selected = [fault for fault in faults.FAULTS if options.fault in fault] if measurement == "faults" else [None]
+    selected_faults = options.faults if measurement == "faults" else [None]
+    jobs = [Job(product, measurement, fault) for product in options.products for fault in selected_faults]
+
     mostly_waits = measurement in ("faults", "idle")
     with ThreadPoolExecutor(options.jobs if mostly_waits else 1) as pool:
-        jobs = [(product, pool.submit(launch, product, measurement, fault, options)) for product in options.products for fault in selected]
+        results = list(pool.map(lambda job: launch(job, options), jobs))
 
     rows = {}
-    all_passed = True
-    for product, job in jobs:
-        cells, passed = job.result()
-        all_passed &= passed
+    for job, (cells, _) in zip(jobs, results):
         for label, cell in cells.items():
-            rows.setdefault(label, dict.fromkeys(options.products, ""))[product] = cell
+            row = rows.setdefault(label, dict.fromkeys(options.products, ""))
+            row[job.product] = cell
 
-    print_row(measurement, *options.products)
+    print_row(measurement, *(TITLES[product] for product in options.products))
     print_row("---", *("---" for _ in options.products))
     for label, cells in rows.items():
         print_row(label, *cells.values())
     print(flush=True)
-    return all_passed
+    return all(passed for _, passed in results)
 
 
 def print_row(*cells):
@@ -160,5 +164,6 @@ def main():
 
 if __name__ == "__main__":
     if sys.argv[1:2] == [JOB_ARGUMENT]:
-        job_main(json.loads(sys.argv[2]))
-    main()
+        job_main(*json.loads(sys.argv[2]))
+    else:
+        main()

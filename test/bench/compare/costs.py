@@ -40,7 +40,11 @@ class Load:
 
     def single_rows(self, clients):
         """Return the seconds that each statement took."""
-        return self.run(clients, 1, lambda connection, client: lambda n: connection.insert(client, n))
+
+        def prepare(connection, client):
+            return lambda n: connection.insert(sensor=client, n=n)
+
+        return self.run(clients, 1, prepare)
 
     def batches(self):
         """Return the seconds that each statement took. It has one row for each sensor of its client."""

@@ -12,9 +12,10 @@ import time
 
 from machines import HOSTS, OTHER, retry
 
+SENSORS = 3  # one for each writer
 ATTEMPT_SECONDS = 0.25
-PAUSE_SECONDS = 0.005
-LOCAL_PAUSE_SECONDS = 0.05
+PAUSE_SECONDS = 0.005  # between two rows of the writer that changes hosts
+LOCAL_PAUSE_SECONDS = 0.05  # between two rows of a writer on a host
 STEADY_SECONDS = 5  # of writing before a fault, and after its repair
 ALONE_SECONDS = 10  # for which a stale survivor misses rows
 
@@ -70,7 +71,7 @@ class Writer(threading.Thread):
         times = [start, *(t for t in self.acknowledged if start < t < end), end]
         return max(later - earlier for earlier, later in itertools.pairwise(times))
 
-    def lost_rows(self):
+    def missing_rows(self):
         """Return how many acknowledged rows at least one host does not return. The writer must have stopped."""
         rows = set(range(len(self.acknowledged)))
         on_a, on_b = (retry(f"the rows of {host}", lambda: self.cluster.numbers(host, self.sensor)) for host in HOSTS)
@@ -90,7 +91,6 @@ FAULTS = {
     "link between the hosts cut": lambda cluster, master: cluster.machines.cut_link(),
     STALE_SURVIVOR: start_stale_survivor,
 }
-SENSORS = 3
 
 
 def measure(cluster, fault, window):
@@ -119,12 +119,21 @@ def measure(cluster, fault, window):
     time.sleep(STEADY_SECONDS)
     for writer in writers:
         writer.stop()
-    time.sleep(1)  # a standby may return a row only after it has applied it
 
-    lost = sum(writer.lost_rows() for writer in writers)
+    lost = lost_rows(writers)
     resumed = any(end - STEADY_SECONDS < t < end for t in client.acknowledged)
     outage = f"{client.longest_gap(start, end):.2f} s" if resumed else f"over {window} s"
     return f"{outage}; {lost or 'none'} lost", lost
+
+
+def lost_rows(writers):
+    """Return the number of rows that stay missing. A host may still be applying rows that it has received."""
+    for _ in range(10):
+        missing = sum(writer.missing_rows() for writer in writers)
+        if missing == 0:
+            break
+        time.sleep(1)
+    return missing
 
 
 def repair(cluster):

@@ -61,7 +61,7 @@ class Galera(Cluster):
     user = "mysql"
 
     def timers(self):
-        return ";".join(SHORT_TIMERS) if self.short_timers else ""
+        return ";".join(SHORT_TIMERS) if self.options.short_timers else ""
 
     def command(self, name):
         if name == "w":
@@ -96,6 +96,8 @@ class Galera(Cluster):
 
 
 class Connection:
+    """A connection of PyMySQL, with a transaction for each statement."""
+
     def __init__(self, address, timeout):
         self.connection = pymysql.connect(
             host=address,

@@ -51,17 +51,18 @@ class Postgres(Cluster):
             timers = [f"pg_autoctl config set timeout.network_partition_timeout {SHORT_PARTITION_TIMEOUT_SECONDS}"]
 
         steps.append(f"echo host all all {NETWORK} trust >> data/pg_hba.conf")
-        if self.short_timers:
+        if self.options.short_timers:
             steps += timers
         return COMMAND.format(create=" && ".join(steps))
 
     def create(self, sensors):
-        self.start_first("w", expected_states={})
-        self.start_first("a", expected_states={"a": "single"})
+        self.boot_new("w", expected_states={})
+        self.boot_new("a", expected_states={"a": "single"})
         retry("the table", lambda: self.query("a", SCHEMA))
-        self.start_first("b", expected_states={"a": "primary", "b": "secondary"})
+        self.boot_new("b", expected_states={"a": "primary", "b": "secondary"})
 
-    def start_first(self, name, expected_states):
+    def boot_new(self, name, expected_states):
+        """Start a machine for the first time, and wait until the monitor has these states."""
         self.start(name)
         retry(f"pg_autoctl create on {name}", (self.machines.home(name) / "created").exists)
         retry(f"the states {expected_states}", lambda: self.states() == expected_states)
@@ -109,6 +110,7 @@ class Connection:
         self.cursor = self.connection.cursor()
 
     def wait(self):
+        """In asynchronous mode, wait until the current operation has finished."""
         while self.timeout is not None and (state := self.connection.poll()) != POLL_OK:
             poller = select.poll()
             poller.register(self.connection, select.POLLIN if state == POLL_READ else select.POLLOUT)

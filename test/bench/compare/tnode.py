@@ -1,11 +1,12 @@
 """A pair of tnode with its arbitrator. All settings are defaults."""
 
 import base64
+import contextlib
 import json
 import re
 import socket
 
-from cluster import TIME, Cluster, timestamp_ms
+from cluster import QUERY_TIMEOUT_SECONDS, TIME, Cluster, timestamp_ms
 from machines import ADDRESS, HOSTS, retry, run
 
 PASSWORD = "compare-pw1"
@@ -23,12 +24,10 @@ logDir      {home}/log
 
 
 class Tnode(Cluster):
-    programs = None  # the directory of tnode and tarbitrator
-
     def command(self, name):
         if name == "w":
-            return f"{self.programs}/tarbitrator -p 6042 --data-dir $HOME/data"
-        return f"{self.programs}/tnode start -c $HOME/tnode.cfg"
+            return f"{self.options.bin}/tarbitrator -p 6042 --data-dir $HOME/data"
+        return f"{self.options.bin}/tnode start -c $HOME/tnode.cfg"
 
     def create(self, sensors):
         for host in HOSTS:
@@ -37,7 +36,7 @@ class Tnode(Cluster):
 
         self.start("w")
         self.start("a")
-        shell = [self.programs / "tnode", "sql", "-c", self.machines.home("a") / "tnode.cfg"]
+        shell = [f"{self.options.bin}/tnode", "sql", "-c", self.machines.home("a") / "tnode.cfg"]
         retry("the first host", lambda: run(*shell, "-s", f"ALTER USER root PASS '{PASSWORD}'"))
 
         self.start("b")
@@ -56,11 +55,8 @@ class Tnode(Cluster):
 
     def show(self, host, what):
         """Return the rows of a SHOW statement as dictionaries."""
-        connection = self.connect(host, timeout=5)
-        try:
+        with contextlib.closing(self.connect(host, QUERY_TIMEOUT_SECONDS)) as connection:
             result = connection.post(f"SHOW {what}")
-        finally:
-            connection.close()
         names = [column[0] for column in result["column_meta"]]
         return [dict(zip(names, row)) for row in result["data"]]
 
