@@ -11,7 +11,7 @@ import (
 
 // treePath matches a path or glob pattern of this tree in a document. It excludes a full stop that
 // ends the sentence.
-var treePath = regexp.MustCompile(`(?:^|[^\w./-])((?:arbitrator|cli|client|cmd|consensus|docs|internal|mnode|node|outcome|test|tools|vnode)(?:/[\w*-]+)+(?:\.(?:golden|go|md|txt|patch|mod|proto|svg|png))?)`)
+var treePath = regexp.MustCompile(`(?:^|[^\w./-])((?:arbitrator|cli|client|cmd|consensus|docs|internal|mnode|node|outcome|test|tools|vnode)(?:/[\w*-]+)+(?:\.(?:golden|go|md|txt|patch|mod|proto|py|svg|png))?)`)
 
 // Every package or file that a document names exists.
 func TestNamedPaths(t *testing.T) {

@@ -13,7 +13,7 @@ SHORT_TIMERS = [
     "evs.suspect_timeout=PT1S",
     "evs.inactive_timeout=PT3S",
     "evs.install_timeout=PT3S",
-    "gmcast.peer_timeout=PT1S",  # until packets are relayed around a cut link
+    "gmcast.peer_timeout=PT0.5S",  # until packets are relayed around a cut link
 ]
 
 CONFIGURATION = """\
