@@ -8,7 +8,8 @@ measurements:
   idle    the CPU time and memory of an idle master
 
 Each job creates a new cluster in namespaces of its own, which needs root. The command fails if a
-job does not finish, or if tnode loses a row. docs/benchmarks/compared.md has the results.
+job does not finish, or if tnode loses a row or stays down.
+docs/benchmarks/compared.md has the results.
 """
 
 import argparse
@@ -91,9 +92,8 @@ def run_job(job, directory, options):
     if job.measurement != "faults":
         return dict(COSTS[job.measurement](cluster)), True
 
-    cell, lost = faults.measure(cluster, job.fault, options.window)
-    tnode_lost_rows = job.product == "tnode" and lost > 0
-    return {job.fault: cell}, not tnode_lost_rows
+    cell, recovered = faults.measure(cluster, job.fault, options.window)
+    return {job.fault: cell}, recovered or job.product != "tnode"
 
 
 def job_main(job, directory, options):

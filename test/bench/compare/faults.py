@@ -94,7 +94,7 @@ FAULTS = {
 
 
 def measure(cluster, fault, window):
-    """Return the table cell for one fault, and the number of lost rows."""
+    """Return the table cell for one fault, and whether the cluster has recovered with all rows."""
     master = cluster.master()
     client = Writer(cluster, 0, [master, OTHER[master]], PAUSE_SECONDS)
     writers = [client, Writer(cluster, 1, ["a"], LOCAL_PAUSE_SECONDS), Writer(cluster, 2, ["b"], LOCAL_PAUSE_SECONDS)]
@@ -114,16 +114,22 @@ def measure(cluster, fault, window):
     time.sleep(window)
     end = time.monotonic()
 
+    resumed = any(end - STEADY_SECONDS < t < end for t in client.acknowledged)
+    outage = f"{client.longest_gap(start, end):.2f} s" if resumed else f"over {window} s"
+
     repair(cluster)
+    try:
+        retry("a healthy cluster after the repair", cluster.is_healthy)
+    except TimeoutError:
+        return f"{outage}; no recovery after the repair", False
+
     client.wait_for_row()
     time.sleep(STEADY_SECONDS)
     for writer in writers:
         writer.stop()
 
     lost = lost_rows(writers)
-    resumed = any(end - STEADY_SECONDS < t < end for t in client.acknowledged)
-    outage = f"{client.longest_gap(start, end):.2f} s" if resumed else f"over {window} s"
-    return f"{outage}; {lost or 'none'} lost", lost
+    return f"{outage}; {lost or 'none'} lost", lost == 0
 
 
 def lost_rows(writers):
@@ -141,4 +147,3 @@ def repair(cluster):
     for host in HOSTS:
         if host not in cluster.machines.running:
             cluster.start(host)
-    retry("a healthy cluster after the repair", cluster.is_healthy)
