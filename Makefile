@@ -86,7 +86,7 @@ stress: ## repeat a test while two busy loops load each core: PKG= RUN= COUNT=20
 clients life install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
 clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, rclone, mosquitto or micromamba)
-	$(GOTEST) -count=1 -parallel 4 -skip TestSiteLife ./test/clients
+	$(GOTEST) -count=1 -timeout 30m -parallel 4 -skip TestSiteLife ./test/clients
 
 install-clients:
 	test/clients/install
