@@ -38,6 +38,7 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
 	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
+	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
 	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
 	t.Run("tools", func(t *testing.T) { mixTools(t, before, now) })
 	t.Run("seals", func(t *testing.T) { mixSeals(t, before, now) })

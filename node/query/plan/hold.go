@@ -66,6 +66,20 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 	return h, err
 }
 
+// withoutPreviousHeld returns the aggregates of a fragment, with HELD_AVG in place of PREV_HELD. Both have the same
+// partial state, and a leader of release 0.4.0 knows only the first.
+func withoutPreviousHeld(values []sql.Expr) []sql.Expr {
+	values = slices.Clone(values)
+	for i, e := range values {
+		if c, ok := e.(*sql.Call); ok && c.Name == "prev_held" {
+			mean := *c
+			mean.Name = sql.HeldAvg
+			values[i] = &mean
+		}
+	}
+	return values
+}
+
 // readsSeveralColumns reports whether e depends on more than one column that is not a tag.
 func (s *source) readsSeveralColumns(e sql.Expr) bool {
 	columns := map[string]bool{}
