@@ -22,13 +22,7 @@ const (
 // TestProduction follows install.md with Exim and Telegraf. It then destroys the master, replaces
 // it, and kills the other hosts in turn. Each failure must cause a mail.
 func TestProduction(t *testing.T) {
-	b := boot(t)
-	trustMailServer := b.startMailServer()
-	for _, name := range rig.AllMachines {
-		b.sh(name, trustMailServer)
-	}
-	b.installTelegraf()
-	b.followInstallation()
+	b, trustMailServer := readmeSite(t, "now")
 	for _, sender := range []string{"dnode 1", "dnode 2", "arbitrator"} {
 		b.awaitMail("test: alerts from " + sender)
 	}
@@ -89,6 +83,20 @@ func TestArbitratorMachineReplaced(t *testing.T) {
 	b.killAndAwaitMail(rig.B, "raised: CLUSTER_SILENT")
 }
 
+// readmeSite boots three machines, and follows all of install.md with the packages of a version. The mail server and
+// Telegraf run on the arbitrator's machine. A replaced machine must run the returned command to trust that server.
+func readmeSite(t *testing.T, version string) (b *machines, trustMailServer string) {
+	b = boot(t)
+	b.version = version
+	trustMailServer = b.startMailServer()
+	for _, name := range rig.AllMachines {
+		b.sh(name, trustMailServer)
+	}
+	b.installTelegraf()
+	b.followInstallation()
+	return b, trustMailServer
+}
+
 // followInstallation runs all commands of install.md, and checks that the README has no others.
 func (b *machines) followInstallation() {
 	page := b.page("getting-started/install.md")
@@ -106,7 +114,8 @@ func (b *machines) followInstallation() {
 		case strings.Contains(text, "tnode join"):
 			b.checkMistake(k, "tnode join a.example.com "+strings.Repeat("b", 48), "check the token")
 		case strings.Contains(text, "restart telegraf"):
-			b.runLocal(append(inParentMounts, "mv", b.root(rig.A)+"/root/now/tnode.conf", b.root(k.machine)+"/root/now")...)
+			dir := "/root/" + b.version
+			b.runLocal(append(inParentMounts, "mv", b.root(rig.A)+dir+"/tnode.conf", b.root(k.machine)+dir)...)
 		}
 		b.follow(k)
 	}
@@ -220,5 +229,10 @@ ExecStart=/usr/bin/telegraf --config /etc/telegraf/telegraf.conf --config-direct
 func (b *machines) awaitNewRows(name string) {
 	b.t.Helper()
 	query := fmt.Sprintf("SELECT UPPER('arrived') FROM plant.mem WHERE _ts > '%s' LIMIT 1", time.Now().Format(time.RFC3339Nano))
-	b.awaitOutput(name, fmt.Sprintf("tnode sql -h %s.example.com --ca /etc/tnode/ca.crt --password-file <(echo '%s') -s %q", name, rig.Password, query), "ARRIVED")
+	b.awaitOutput(name, remoteSQL(name, query), "ARRIVED")
+}
+
+// remoteSQL returns a command that sends a statement to NAME.example.com, and trusts the ca.crt of its own machine.
+func remoteSQL(name, statement string) string {
+	return fmt.Sprintf("tnode sql -h %s.example.com --ca /etc/tnode/ca.crt --password-file <(echo '%s') -s %q", name, rig.Password, statement)
 }

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
@@ -14,36 +14,30 @@ const maxRebuildCommands = 5
 
 // TestBurntSite destroys both data hosts while messages queue at the broker, and rebuilds them as the guide says.
 // Telegraf, which runs beside the arbitrator and the broker, is not touched.
-func TestBurntSite(t *testing.T) {
-	const w = rig.Arbitrator
-	b := boot(t)
-	trustMailServer := b.startMailServer()
-	for _, name := range rig.AllMachines {
-		b.sh(name, trustMailServer)
-	}
-	b.installTelegraf()
-	b.followInstallation()
-	key := regexp.MustCompile(`AGE-SECRET-KEY-PQ-1\w+`).FindString(b.printed)
+func TestBurntSite(t *testing.T) { rebuildSite(t, "now", false) }
 
-	b.sh(w, writeFile("/etc/mosquitto/conf.d/queue.conf", string(read(t, "../../examples/mosquitto/queue.conf")))+"systemctl start mosquitto")
-	file := b.sh(rig.A, "tnode collector add pumps --database plant --for mqtt --topic plant/pumps --measurement pumps --time-key time 2>/dev/null")
-	b.sh(w, writeFile("/etc/telegraf/telegraf.d/tnode.conf", file)+"systemctl restart telegraf")
-	publish := func(from, to int) string {
-		return fmt.Sprintf(`for n in $(seq %d %d); do echo "{\"time\": $((1798416000000 + n)), \"n\": $n}"; done | mosquitto_pub -q 1 -t plant/pumps -l`, from, to)
-	}
-	const count = `tnode sql -s "SELECT CONCAT('rows=', CAST(COUNT(*) AS VARCHAR(9)), '.') FROM plant.pumps"`
-	b.wait("Telegraf to subscribe", func() bool {
-		b.sh(w, publish(1, 100))
-		out, _ := b.try(rig.A, count) // it fails until the table exists
-		return strings.Contains(out, "rows=100.")
-	})
+// TestBurntSiteOfPreviousRelease rebuilds from a backup of the previous release, on machines with other names.
+// The arbitrator survives with that release, and Telegraf with the old names and the old ca.crt.
+func TestBurntSiteOfPreviousRelease(t *testing.T) { rebuildSite(t, "previous", true) }
+
+// rebuildSite rebuilds, with the packages of this tree, a site that has run those of a version.
+// If renamed is true, the new machines are a2 and b2, and the old names are their aliases.
+func rebuildSite(t *testing.T, version string, renamed bool) {
+	const guide = "guides/repair/restore.md#rebuild-a-lost-site"
+	b, trustMailServer := readmeSite(t, version)
+	key := regexp.MustCompile(`AGE-SECRET-KEY-PQ-1\w+`).FindString(b.printed)
+	mqtt := b.subscribe()
+	oldClients := b.clients(b.trusted())
 	b.sh(rig.A, "tnode backup schedule /mnt/nas")
 	share := b.sh(rig.A, "tar -C /mnt/nas -cz . | base64") // the share of these machines is in their memory
 
 	for _, name := range []string{rig.A, rig.B} {
 		b.destroy(name)
 	}
-	b.sh(w, publish(101, 600))
+	for range 5 {
+		mqtt.publish()
+	}
+	b.version = "now"
 	for _, name := range []string{rig.A, rig.B} {
 		b.mountDisk(name)
 		b.start(name)
@@ -54,11 +48,21 @@ func TestBurntSite(t *testing.T) {
 	}
 	b.sh(rig.A, "base64 -d /root/share | tar -C /mnt/nas -xz")
 
-	steps := b.page("guides/repair/restore.md#rebuild-a-lost-site")
+	steps := b.page(guide)
 	b.checkEffort(steps, maxRebuildCommands)
 	first, forget, second := steps[0], steps[1], steps[2]
 	b.sh(rig.A, first.lines[0])
-	first.lines = []string{onTerminal(first.lines[1], key)}
+	first.lines = first.lines[1:]
+	firstHost := "a.example.com"
+	if renamed {
+		firstHost = "a2.example.com"
+		b.sh(rig.A, "hostname a2.example.com")
+		b.sh(rig.B, "hostname b2.example.com")
+		first.lines[0] = docs.Command(t, guide, "tnode init --from /mnt/nas x.")
+		filledIn([]block{first}, "x.example.com y.example.com", "a2.example.com b2.example.com")
+	}
+	first.lines[0] = onTerminal(first.lines[0], key)
+
 	refusal, _ := b.try(rig.A, first.lines[0]) // the pattern below checks the failure
 	cluster := regexp.MustCompile(`tarbitrator forget --force (\d+)`).FindStringSubmatch(refusal)
 	if cluster == nil {
@@ -67,10 +71,15 @@ func TestBurntSite(t *testing.T) {
 	b.follow(filledIn([]block{forget}, "CLUSTER", cluster[1])...)
 	b.follow(first, second)
 
-	b.awaitOutput(rig.B, "tnode safe a.example.com && echo confirmed", "confirmed")
-	b.awaitOutput(rig.B, count, "rows=600.")
+	b.awaitOutput(rig.B, "tnode safe "+firstHost+" && echo confirmed", "confirmed")
+	b.awaitHealthy(oldClients)
+	mqtt.awaitMessages(rig.B)
+	mqtt.checkSession(rig.A)
+	if renamed {
+		b.sh(rig.A, remoteSQL("b2", "SHOW DNODES"))
+	}
 	b.awaitOutput(rig.A, "tnode backup verify /mnt/nas && echo verified", "verified")
 	b.killAndAwaitMail(rig.A, "raised: HOST_OFFLINE dnode 1")
-	b.sh(w, publish(601, 700))
-	b.awaitOutput(rig.B, count, "rows=700.")
+	mqtt.publish()
+	mqtt.awaitMessages(rig.B)
 }

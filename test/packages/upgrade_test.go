@@ -21,27 +21,53 @@ import (
 )
 
 // TestUpgrade replaces the packages of the previous release on one machine after another under a write load.
+// The site is the README's, with MQTT, the stream of the guide, and a pipe to an office. No client is touched.
 // A modified configuration file must be kept although the new package ships a different one.
 func TestUpgrade(t *testing.T) {
-	b, clients := installed(t, "previous")
+	b, _ := readmeSite(t, "previous")
+	clients := b.clients(b.trusted())
+	mqtt := b.subscribe()
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
+	must(t, clients, previousStream)
+	b.startOffice()
 	configs := map[string]string{rig.A: "/etc/tnode/tnode.cfg", rig.Arbitrator: "/etc/default/tarbitrator"}
 	for name, file := range configs {
 		b.sh(name, "echo '# ours' >>"+file)
 	}
-	l := load.Start(t, clients, "plant.t")
+
 	page := b.page("guides/operate/upgrade.md")
 	if len(page) != 4 {
 		t.Fatalf("the page has %d shell blocks, want one for each machine and one for the downgrade", len(page))
 	}
 	arbitrator, second, first, back := page[0], page[1], page[2], page[3]
-	b.replacePackage(clients, l, arbitrator, "next")
-	b.replacePackage(clients, l, second, "next")
-	b.replacePackage(clients, l, back, "previous")
-	b.replacePackage(clients, l, second, "next")
-	b.replacePackage(clients, l, first, "next")
+	b.awaitHealthy(clients)
+
+	l := load.Start(t, clients, "plant.t")
+	step := func(k block, version string) {
+		mqtt.publish()
+		b.replacePackage(clients, l, k, version)
+		mqtt.publish()
+		b.awaitSummaryAndCopy(mqtt)
+	}
+	b.version = "next"
+	b.sh(office, second.lines[0]) // the sink of a pipe comes first
+	step(arbitrator, "next")
+	step(second, "next")
+	b.checkNewFeaturesAreRefused(rig.B)
+	step(back, "previous")
+	step(second, "next")
+	step(first, "next")
 	b.awaitOutput(rig.A, "tnode status", fmt.Sprintf(", level %d", level.Newest))
+
+	mqtt.checkSession(rig.B)
+	backups := b.sh(rig.A, listBackups)
+	b.checkNewFeatures(clients)
+	b.checkScheduleContinues(rig.A, backups) // a new name starts a backup
+	mqtt.publish()
+	b.awaitSummaryAndCopy(mqtt)
 	l.Check()
+	b.awaitOutput(rig.A, "tnode pipe check --sink-password-file root.txt && echo confirmed", "confirmed")
+
 	for name, file := range configs {
 		b.sh(name, "grep -x '# ours' "+file)
 	}
@@ -49,6 +75,82 @@ func TestUpgrade(t *testing.T) {
 	for _, name := range rig.AllMachines {
 		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
+}
+
+// previousStream is the statement in the guide of the previous release.
+const previousStream = `CREATE STREAM hourly INTO history.* AS
+	SELECT _wstart, HELD_AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)`
+
+// office is the machine of a second cluster, which has one host. There is no fourth machine.
+const office = rig.Arbitrator
+
+// startOffice creates the second cluster, and a pipe to it.
+func (b *machines) startOffice() {
+	b.sh(office, "dpkg -i tnode_*.deb; tnode init --tls w.example.com")
+	b.follow(block{machine: office, lines: []string{"tnode password"}})
+
+	for _, version := range versions {
+		b.sh(rig.A, writeFile("/root/"+version+"/root.txt", rig.Password)+"chmod 600 /root/*/root.txt")
+	}
+	b.sh(rig.A, writeFile("office.crt", b.sh(office, "cat /etc/tnode/ca.crt")))
+	b.sh(rig.A, "tnode pipe start -f a.example.com --ca /etc/tnode/ca.crt -t w.example.com --sink-ca office.crt "+
+		"-i office --password-file root.txt")
+}
+
+// awaitSummaryAndCopy waits until the site and the office have all messages, and the summary of the last one.
+func (b *machines) awaitSummaryAndCopy(mqtt *subscription) {
+	b.t.Helper()
+	const largest = `tnode sql -s "SELECT CONCAT('n=', CAST(CAST(MAX(n__max) AS INT) AS VARCHAR(9)), '.') FROM history.pumps"`
+	for _, name := range []string{rig.A, office} {
+		mqtt.awaitMessages(name)
+		b.awaitOutput(name, largest, fmt.Sprintf("n=%d.", mqtt.published))
+	}
+}
+
+// These commands need the newest feature level. The name is an alias of b.
+const (
+	createAlarm      = `tnode sql -s "CREATE ALARM many ON plant.pumps WHEN n > 100 SINCE '2026-01-01'"`
+	addName          = "tnode init --tls-names b2.example.com"
+	admitPlainClient = `tnode sql -s "ALTER CLUSTER SET plainClients '10.0.0.7'"`
+)
+
+// checkNewFeaturesAreRefused runs on a host with the new version, while the other one has the previous release.
+func (b *machines) checkNewFeaturesAreRefused(name string) {
+	const state = "md5sum /etc/tnode/*"
+	before := b.sh(name, state)
+	for _, command := range []string{createAlarm, addName, admitPlainClient} {
+		out, err := b.try(name, command)
+		b.t.Logf("%s# %s\n%s", name, command, out)
+		if err == nil || !strings.Contains(out, "upgrade") {
+			b.t.Errorf("%s: %v, want an error that asks for the upgrade", command, err)
+		}
+	}
+	if b.sh(name, state) != before {
+		b.t.Error("a refused command has changed the configuration")
+	}
+}
+
+// checkNewFeatures repeats the refused commands. The clients have the ca.crt of the previous release.
+func (b *machines) checkNewFeatures(clients *client.Client) {
+	b.sh(rig.B, createAlarm)
+	b.awaitMail("raised: many")
+	b.sh(rig.B, admitPlainClient)
+
+	b.sh(rig.B, addName+"; systemctl restart tnoded")
+	b.awaitHealthy(clients)
+	b.awaitOutput(rig.A, remoteSQL("b2", "SELECT UPPER('verified')"), "VERIFIED")
+}
+
+// listBackups prints the complete backups on a host's share, one on each line.
+const listBackups = "ls /mnt/nas/*/*/whole"
+
+// checkScheduleContinues waits until the schedule has added a backup to the earlier ones of a host, and verifies them all.
+func (b *machines) checkScheduleContinues(name, earlier string) {
+	b.wait("a scheduled backup on "+name, func() bool { return b.sh(name, listBackups) != earlier })
+	if all := b.sh(name, listBackups); !strings.HasPrefix(all, earlier) {
+		b.t.Errorf("%s has the backups\n%swant them to begin with\n%s", name, all, earlier)
+	}
+	b.awaitOutput(name, "tnode backup verify /mnt/nas && echo verified", "verified")
 }
 
 // maxStall is longer than any leader transfer, even on a busy machine. It catches waits that are not
@@ -90,7 +192,7 @@ func (b *machines) replacePackage(clients *client.Client, l *load.Load, k block,
 
 var termSample = regexp.MustCompile(`(?m)^tnode_group_term(\S+) (\d+)$`)
 
-// terms returns the terms of the mnode and of both vgroups. Each election adds one.
+// terms returns the terms of the mnode and of all vgroups. Each election adds one.
 func (b *machines) terms() map[string]int {
 	b.t.Helper()
 	terms := map[string]int{}
@@ -100,8 +202,8 @@ func (b *machines) terms() map[string]int {
 			term, _ := strconv.Atoi(m[2]) // the pattern matches only digits
 			terms[m[1]] = max(terms[m[1]], term)
 		}
-		if err != nil || len(terms) != 3 {
-			b.t.Fatalf("terms %v, error %v: want those of three groups", terms, err)
+		if err != nil || len(terms) < 3 {
+			b.t.Fatalf("terms %v, error %v: want those of at least three groups", terms, err)
 		}
 	}
 	return terms
