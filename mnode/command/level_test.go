@@ -4,7 +4,9 @@ import (
 	"encoding"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
+	"io/fs"
 	"os"
 	"reflect"
 	"slices"
@@ -19,12 +21,46 @@ import (
 // Every command and every field of the metadata either states an unreleased level or is listed in
 // testdata. Each list describes a supported release.
 func TestEveryFieldStatesItsLevel(t *testing.T) {
-	checkReleasedLevel(t, level.Third, "testdata/third-level")
-	checkReleasedLevel(t, level.Fourth, "testdata/fourth-level")
+	for l := level.OldestData; l <= level.Newest; l++ {
+		found := fieldsOfLevel(t, l)
+		list, err := os.ReadFile(listFile(levelNames[l]))
+		if l == level.Newest && errors.Is(err, fs.ErrNotExist) {
+			continue // it is not released yet
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		compareWithRelease(t, l, found, strings.Split(strings.TrimSpace(string(list)), "\n"))
+	}
 }
 
-func checkReleasedLevel(t *testing.T, want level.Level, file string) {
-	var found []string
+var levelNames = map[level.Level]string{level.Third: "third", level.Fourth: "fourth", level.Fifth: "fifth"}
+
+func listFile(levelName string) string { return "testdata/" + levelName + "-level" }
+
+var recording = flag.String("record", "", "list the commands and fields of the newest level, in testdata/NAME-level")
+
+// TestRecord writes the list of the newest level for its release. It never overwrites a list.
+func TestRecord(t *testing.T) {
+	if *recording == "" {
+		t.Skip("without -record")
+	}
+	if want := levelNames[level.Newest]; *recording != want {
+		t.Fatalf("levelNames calls the newest level %q", want)
+	}
+
+	f, err := os.OpenFile(listFile(*recording), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = fmt.Fprintln(f, strings.Join(fieldsOfLevel(t, level.Newest), "\n"))
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fieldsOfLevel returns the sorted paths of the commands and fields that a level has added.
+func fieldsOfLevel(t *testing.T, want level.Level) (found []string) {
 	visit := func(path string, l level.Level) {
 		if max(l, level.OldestData) == want {
 			found = append(found, path)
@@ -36,11 +72,11 @@ func checkReleasedLevel(t *testing.T, want level.Level, file string) {
 		visit(name, commandLevels[k])
 		walkFields(t, name, reflect.TypeOf(zero), commandLevels[k], visit)
 	}
-	list, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	released := strings.Split(strings.TrimSpace(string(list)), "\n")
+	slices.Sort(found)
+	return found
+}
+
+func compareWithRelease(t *testing.T, want level.Level, found, released []string) {
 	for _, path := range found {
 		if !slices.Contains(released, path) {
 			t.Errorf("%s is unknown to the release of level %d: give it a new feature level", path, want)

@@ -12,7 +12,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
@@ -109,7 +112,7 @@ func digest(t *testing.T, v *meta.View) uint32 {
 
 var recording = flag.String("record", "", "record what commands do now, in testdata/NAME.recorded")
 
-// TestRecord records one cluster that applies every command, three with random operations, and a rebuilt one.
+// TestRecord records one cluster that applies every command, three with random operations, and one for each later level.
 func TestRecord(t *testing.T) {
 	if *recording == "" {
 		t.Skip("without -record")
@@ -130,6 +133,7 @@ func TestRecord(t *testing.T) {
 		record(t, f, c.commands)
 	}
 	record(t, f, level4Commands(t))
+	record(t, f, level5Commands(t))
 }
 
 // level4Commands returns the log of a rebuilt pair, in which the commands and fields of feature level 4 take effect.
@@ -138,22 +142,47 @@ func level4Commands(t *testing.T) []command.Envelope {
 	bootstrap := w.commands[0].Command.(command.BootstrapCluster)
 	bootstrap.File = map[string]string{"keep": "30"}
 	w.commands[0].Command = bootstrap
-	mustCommit := func(c command.Command) {
-		if r := w.commit(c); r.Err != nil {
-			t.Fatalf("%+v: %v", c, r.Err)
-		}
-	}
 
 	options := meta.DefaultOptions()
 	options.Replica = 2
 	options.Vgroups = 1
-	mustCommit(command.CreateDatabase{Name: "plant", Options: options, Hosts: [][]id.Host{{1}}, Restored: true, BeforeHosts: true})
-	mustCommit(command.CreatePipe{Name: "office", Stopped: true, Change: command.PipeChange{All: true, Hosts: []string{"b1:6041"}, User: "u", Password: "p"}})
+	mustCommit(t, w, command.CreateDatabase{Name: "plant", Options: options, Hosts: [][]id.Host{{1}}, Restored: true, BeforeHosts: true})
+	mustCommit(t, w, command.CreatePipe{Name: "office", Stopped: true, Change: command.PipeChange{All: true, Hosts: []string{"b1:6041"}, User: "u", Password: "p"}})
 	w.join()
 	w.settle(nil)
 	g := w.v.Groups[1]
-	mustCommit(command.AbandonReplica{Group: g.ID, Replica: g.Members[0].Replica, UUID: g.Members[0].UUID})
+	mustCommit(t, w, command.AbandonReplica{Group: g.ID, Replica: g.Members[0].Replica, UUID: g.Members[0].UUID})
 	return w.commands
+}
+
+// level5Commands returns the log of a cluster that rises to feature level 5, whose commands and fields then take effect.
+func level5Commands(t *testing.T) []command.Envelope {
+	w := newChaos(t, 0)
+	bootstrap := w.commands[0].Command.(command.BootstrapCluster)
+	bootstrap.Level = level.Fourth
+	w.commands[0].Command = bootstrap
+	mustCommit(t, w, command.SetLevel{Level: level.Fifth})
+
+	options := meta.DefaultOptions()
+	options.Vgroups = 1
+	mustCommit(t, w, command.CreateDatabase{Name: "plant", Options: options, Hosts: [][]id.Host{{1}}})
+	mustCommit(t, w, command.SetSourceInterval{Database: "plant", Account: "pipe_0123456789ab_0123"})
+	mustCommit(t, w, command.SetSetting{Name: conf.CertificateNames, Value: "a,db.example.com", Previous: new("")})
+
+	tanks := sql.TableName{Database: "plant", Name: "tanks"}
+	for _, name := range []string{"dropped", "kept"} {
+		text := meta.SQL("CREATE ALARM " + name + " ON plant.tanks WHEN level > 90")
+		mustCommit(t, w, command.CreateAlarm{Alarm: meta.Alarm{Name: name, Table: tanks, Created: t0, Text: text}})
+	}
+	mustCommit(t, w, command.DropAlarm{Name: "dropped"})
+	return w.commands
+}
+
+func mustCommit(t *testing.T, w *chaos, c command.Command) {
+	t.Helper()
+	if r := w.commit(c); r.Err != nil {
+		t.Fatalf("%+v: %v", c, r.Err)
+	}
 }
 
 func record(t *testing.T, f io.Writer, commands []command.Envelope) {

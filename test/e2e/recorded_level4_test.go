@@ -40,9 +40,29 @@ func recordLevel4State(t *testing.T, ship *process, dir string) {
 	query(t, c, "CREATE STREAM held INTO tanks.hourly AS SELECT _wstart, HELD_AVG(liters, 90m) AS mean FROM tanks.fuel PARTITION BY tbname INTERVAL(1h)")
 	awaitCells(t, c, "SELECT mean FROM tanks.hourly", "15 20")
 
-	out := mustRunTnode(t, "backup", "schedule", "-c", ship.Conf, "--local-disk", filepath.Join(dir, level4Share))
-	vtest.Must(t, os.WriteFile(filepath.Join(dir, level4Key), []byte(recoveryKey.FindString(out)), 0o600))
-	mustRunTnode(t, "backup", "schedule", "-c", ship.Conf, "--off") // dir does not exist when the recording is read
+	recordShare(t, ship, filepath.Join(dir, level4Share), filepath.Join(dir, level4Key))
+}
+
+// recordShare takes a scheduled backup, and writes its recovery key to the file key.
+func recordShare(t *testing.T, h *process, share, key string) {
+	t.Helper()
+	out := mustRunTnode(t, "backup", "schedule", "-c", h.Conf, "--local-disk", share)
+	vtest.Must(t, os.WriteFile(key, []byte(recoveryKey.FindString(out)), 0o600))
+	mustRunTnode(t, "backup", "schedule", "-c", h.Conf, "--off") // the path does not exist when the recording is read
+}
+
+// rebuildFromShare starts a new host from what recordShare has left.
+func rebuildFromShare(t *testing.T, share, key string) *process {
+	t.Helper()
+	rebuilt := newHost(t, "", "")
+	command := []string{"init", "-c", rebuilt.Conf, "--set", "fqdn=127.0.0.1", "--from", share, "--recovery-key", key}
+	mustRunTnode(t, command...)
+	rebuilt.Start()
+	programs.AwaitSeen(t, "the rebuild ends", func() (bool, string) {
+		code, out := runTnode(t, command...)
+		return code == 0 && strings.Contains(out, "are restored"), out
+	})
+	return rebuilt
 }
 
 // writeFill writes one value. The minutes count from recordedHour.
@@ -57,17 +77,7 @@ func checkLevel4State(t *testing.T, ship *process, dir string) {
 	t.Helper()
 	checkLevel4Site(t, ship)
 	ship.Stop()
-
-	rebuilt := newHost(t, "", "")
-	command := []string{"init", "-c", rebuilt.Conf, "--set", "fqdn=127.0.0.1",
-		"--from", filepath.Join(dir, level4Share), "--recovery-key", filepath.Join(dir, level4Key)}
-	mustRunTnode(t, command...)
-	rebuilt.Start()
-	programs.AwaitSeen(t, "the rebuild ends", func() (bool, string) {
-		code, out := runTnode(t, command...)
-		return code == 0 && strings.Contains(out, "are restored"), out
-	})
-	checkLevel4Site(t, rebuilt)
+	checkLevel4Site(t, rebuildFromShare(t, filepath.Join(dir, level4Share), filepath.Join(dir, level4Key)))
 }
 
 // checkLevel4Site expects the setting and the account, and a stream that still holds the last recorded value.

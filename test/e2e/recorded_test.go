@@ -93,8 +93,14 @@ func readRecording(t *testing.T, archive string) {
 	checkLevel2State(t, a, filepath.Join(dir, level2Backup))
 	ship := checkHubState(t, a, dir)
 	checkLevel3State(t, a, filepath.Join(dir, level3Backup))
-	if filepath.Base(archive) != "0.3.0.tar.gz" {
-		checkLevel4State(t, ship, dir)
+
+	release := strings.TrimSuffix(filepath.Base(archive), ".tar.gz")
+	if release == "0.3.0" {
+		return
+	}
+	checkLevel4State(t, ship, dir)
+	if release != "0.4.0" {
+		checkLevel5State(t, dir)
 	}
 }
 
@@ -176,6 +182,7 @@ func TestRecordCluster(t *testing.T) {
 	writeLevel3Rows(t, c, a, 1)
 	backUpLevel3(t, a, filepath.Join(dir, level3Base), filepath.Join(dir, level3Backup))
 	recordLevel4State(t, ship, dir)
+	depot := recordLevel5State(t, dir)
 	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
@@ -183,7 +190,7 @@ func TestRecordCluster(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship}
+	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot}
 	for _, p := range machines {
 		p.StopWith(syscall.SIGKILL)
 	}
