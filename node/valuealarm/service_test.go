@@ -26,7 +26,7 @@ func TestNewLeaderPausesBeforeItWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var leads atomic.Bool
 		host := &watchedHost{}
-		s := &Service{Config: Config{Host: host, Leads: leads.Load}}
+		s := &Service{Config: Config{Host: host, Leads: leads.Load}, uptimes: newUptimeQueue()}
 		defer loop.Go(t.Context(), func(ctx context.Context) { _ = s.Run(ctx) })() // Run never fails
 
 		time.Sleep(10*time.Second + time.Millisecond)

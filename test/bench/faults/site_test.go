@@ -23,8 +23,8 @@ import (
 // This file measures the failover of the README's site, with many gateways, a stream and alarms on values.
 // It is a test because package readme needs one.
 //
-// The gateways normally take turns over a period. After a fault, all send a batch at once, so that the outage
-// does not include the rest of a gateway's period. That is also the hardest case for the remaining host.
+// The gateways normally take turns over a period, and a figure is the time from a gateway's turn to its
+// acknowledgement. After a fault they either keep their turns, or all send at once, which is the hardest case.
 
 var (
 	gatewayCount = flag.Int("gateways", 0, "measure a site with this many gateways; 0 skips that benchmark")
@@ -50,13 +50,14 @@ type site struct {
 
 func TestSite(t *testing.T) {
 	s := installSite(t)
-	fmt.Printf("%-18s %10s %10s %9s %12s\n", "event", "median", "last", "refusals", "next period")
-	s.measure("no fault", func(*readme.Machine) time.Time { return time.Now() })
+	fmt.Printf("%-28s %10s %10s %9s %12s\n", "event", "median", "longest", "refusals", "next period")
+	s.measure("no fault, at once", 0, func(*readme.Machine) time.Time { return time.Now() })
 	for range *rounds {
-		s.measure("master killed", s.kill)
-		s.measure("master shut down", s.shutDown)
+		s.measure("master killed, in turn", period, s.kill)
+		s.measure("master killed, at once", 0, s.kill)
+		s.measure("master shut down, at once", 0, s.shutDown)
 	}
-	s.measure("site restarted", s.restart)
+	s.measure("site restarted, at once", 0, s.restart)
 }
 
 func installSite(t *testing.T) *site {
@@ -84,7 +85,8 @@ func installSite(t *testing.T) *site {
 }
 
 // measure prints the outage after one event. inject returns the time from which the outage counts.
-func (s *site) measure(event string, inject func(master *readme.Machine) time.Time) {
+// The next batches are due within spread of that time.
+func (s *site) measure(event string, spread time.Duration, inject func(master *readme.Machine) time.Time) {
 	master := s.settle()
 	for _, g := range s.gateways {
 		g.host = master
@@ -92,12 +94,12 @@ func (s *site) measure(event string, inject func(master *readme.Machine) time.Ti
 	s.runPeriod()
 
 	s.sample()
-	outages, refusals := s.deliver(inject(s.Hosts[master]), 0)
+	outages, refusals := s.deliver(inject(s.Hosts[master]), spread)
 	s.stopping.Wait()
 
 	// Work that a new master begins later, such as the stream's, would delay these batches.
 	later, laterRefusals := s.runPeriod()
-	fmt.Printf("%-18s %10s %10s %9d %12s\n",
+	fmt.Printf("%-28s %10s %10s %9d %12s\n",
 		event, ms(outages[len(outages)/2]), ms(slices.Max(outages)), refusals+laterRefusals, ms(slices.Max(later)))
 }
 
