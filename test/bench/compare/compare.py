@@ -61,7 +61,7 @@ def parse_arguments():
     add("--products", nargs="+", choices=list(TITLES), default=list(TITLES), help="default: all")
     add("--bin", default="bin", type=os.path.abspath, help="directory of tnode and tarbitrator (default: bin)")
     add("--faults", nargs="+", choices=list(faults.FAULTS), default=list(faults.FAULTS), metavar="NAME", help="as in the table")
-    add("--window", default=40, type=int, metavar="SECONDS", help="time from a fault to its repair (default: 40)")
+    add("--window", default=90, type=int, metavar="SECONDS", help="time from a fault to its repair (default: 90)")
     add("--short-timers", action="store_true", help="let PostgreSQL and Galera detect failures sooner")
     add("--jobs", default=3, type=int, help="clusters that run at once for faults and idle (default: 3)")
     return parser.parse_args()
