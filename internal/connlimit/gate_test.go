@@ -20,7 +20,7 @@ func TestGate(t *testing.T) {
 		var wg sync.WaitGroup
 		arrive := func(ctx context.Context, from netip.Prefix, want error) {
 			wg.Go(func() {
-				leave, err := g.Enter(ctx, from)
+				leave, err := g.Enter(ctx, from, false)
 				if !errors.Is(err, want) {
 					t.Errorf("%v: got %v, want %v", from, err, want)
 				}
@@ -32,7 +32,7 @@ func TestGate(t *testing.T) {
 			synctest.Wait()
 		}
 
-		leave, err := g.Enter(t.Context(), attacker)
+		leave, err := g.Enter(t.Context(), attacker, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func TestGateServesImpatientFleet(t *testing.T) {
 		connect := func() bool {
 			answered := make(chan struct{})
 			server.Go(func() {
-				if leave, err := g.Enter(ctx, netip.Prefix{}); err == nil {
+				if leave, err := g.Enter(ctx, netip.Prefix{}, false); err == nil {
 					time.Sleep(turn)
 					leave()
 					close(answered)
@@ -103,6 +103,35 @@ func TestGateServesImpatientFleet(t *testing.T) {
 		server.Wait()
 		if served.Load() != devices || len(g.lines) > 0 {
 			t.Errorf("%d of %d devices were served, and %d lines remain", served.Load(), devices, len(g.lines))
+		}
+	})
+}
+
+// A handshake needs several turns. New hellos from its own address must not keep it from finishing.
+func TestGatePrefersBegunHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewGate(1)
+		leave, err := g.Enter(t.Context(), netip.Prefix{}, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var wg sync.WaitGroup
+		var order []bool
+		for _, begun := range []bool{false, true, false, false} {
+			wg.Go(func() {
+				if leave, err := g.Enter(t.Context(), netip.Prefix{}, begun); err == nil {
+					order = append(order, begun)
+					leave()
+				}
+			})
+			synctest.Wait()
+		}
+
+		leave()
+		wg.Wait()
+		if want := []bool{true, false, false, false}; !slices.Equal(order, want) {
+			t.Errorf("got the order %v, want %v", order, want)
 		}
 	})
 }

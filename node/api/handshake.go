@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"sync/atomic"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
@@ -18,8 +19,12 @@ type gatedConn struct {
 	net.Conn
 	gate *connlimit.Gate
 	from netip.Prefix
-	ctx  context.Context // ends when the connection is evicted; set before the first Read
 
+	// The server sets these before the first Read.
+	ctx     context.Context // ends when the connection is evicted
+	maxWait time.Duration   // the timeout of the handshake
+
+	begun   atomic.Bool // the connection has had a turn
 	ungated atomic.Bool
 	leave   atomic.Pointer[func()] // ends the current turn; nil if there is none
 }
@@ -43,7 +48,12 @@ func (c *gatedConn) betweenTurns(transfer func([]byte) (int, error), b []byte) (
 	if err != nil || c.ungated.Load() {
 		return n, err
 	}
-	leave, err := c.gate.Enter(c.ctx, c.from)
+
+	// The socket's deadline does not end this wait. Without a timeout, the host would still be answering
+	// dead connections long after a flood.
+	ctx, cancel := context.WithTimeout(c.ctx, c.maxWait)
+	defer cancel()
+	leave, err := c.gate.Enter(ctx, c.from, c.begun.Swap(true))
 	if err != nil {
 		return 0, err
 	}

@@ -52,7 +52,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	established := secure()
 	ping(established)
 
-	leave, err := gate.Enter(t.Context(), netip.Prefix{})
+	leave, err := gate.Enter(t.Context(), netip.Prefix{}, false)
 	vtest.Must(t, err)
 	ping(established)
 	waiting := secure()
@@ -65,17 +65,17 @@ func TestHandshakesTakeTurns(t *testing.T) {
 }
 
 // serveBehindGate starts a server with TLS, whose handshakes wait until open is called.
-func serveBehindGate(t *testing.T, maxConns int) (addr string, open func()) {
+func serveBehindGate(t *testing.T, maxConns int, timeout time.Duration) (addr string, open func()) {
 	t.Helper()
 	gate := connlimit.NewGate(1)
-	open, err := gate.Enter(t.Context(), netip.Prefix{})
+	open, err := gate.Enter(t.Context(), netip.Prefix{}, false)
 	vtest.Must(t, err)
 	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
 	certificates, err := OpenCertificates(cert, key, "", discardLog)
 	vtest.Must(t, err)
 	return serveTLS(t, certificates, func(s *Server) {
 		s.handshakes, s.limiter = gate, connlimit.New(maxConns)
-		s.http.ReadHeaderTimeout = time.Minute // a busy machine may be slow
+		s.http.ReadHeaderTimeout = timeout
 	}), open
 }
 
@@ -107,7 +107,7 @@ func beginPing(t *testing.T, ip, addr string, results chan<- error) {
 // After a failover, the collectors behind one router connect at the same moment.
 func TestFleetBehindOneAddress(t *testing.T) {
 	const collectors = 600
-	addr, open := serveBehindGate(t, DefaultConfig().MaxConnections)
+	addr, open := serveBehindGate(t, DefaultConfig().MaxConnections, time.Minute)
 	results := make(chan error, collectors)
 	for range collectors {
 		beginPing(t, "127.0.0.1", addr, results)
@@ -124,7 +124,7 @@ func TestFleetBehindOneAddress(t *testing.T) {
 // The connection limit bounds the handshakes that wait, at the expense of the address that has the most.
 func TestHandshakeFloodIsEvicted(t *testing.T) {
 	const maxConns, flood = 20, 200
-	addr, open := serveBehindGate(t, maxConns)
+	addr, open := serveBehindGate(t, maxConns, time.Minute)
 	collectors, attacker := make(chan error, 2), make(chan error, flood)
 	beginPing(t, "127.0.0.2", addr, collectors)
 	for range flood {
@@ -140,4 +140,15 @@ func TestHandshakeFloodIsEvicted(t *testing.T) {
 	open()
 	vtest.Must(t, <-collectors)
 	vtest.Must(t, <-collectors)
+}
+
+// A hello that has waited for longer than its handshake may take gets no turn.
+func TestWaitingHandshakeTimesOut(t *testing.T) {
+	addr, open := serveBehindGate(t, 10, 200*time.Millisecond)
+	defer open()
+	result := make(chan error, 1)
+	beginPing(t, "127.0.0.1", addr, result)
+	if err := <-result; err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("got %v, want a closed connection", err)
+	}
 }

@@ -82,7 +82,7 @@ func TestPlainClientsKeepTheLimits(t *testing.T) {
 		}
 	}
 
-	leave, err := gate.Enter(t.Context(), netip.Prefix{})
+	leave, err := gate.Enter(t.Context(), netip.Prefix{}, false)
 	vtest.Must(t, err)
 	defer leave()
 	waiting := secure()

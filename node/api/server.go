@@ -135,7 +135,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			ctx = clientConnOf(c).newContext(ctx)
 			if gated := gatedConnOf(c); gated != nil {
-				gated.ctx = ctx
+				gated.ctx, gated.maxWait = ctx, s.http.ReadHeaderTimeout
 			}
 			return ctx
 		},
