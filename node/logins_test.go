@@ -180,7 +180,7 @@ func TestFingerprintsStayInDataHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	forms := []string{
-		string(raw), string(logins.Accounts["root"].Fingerprint), strings.Trim(fmt.Sprint(raw), "[]"),
+		string(raw), string(logins.Accounts["root"].Fingerprint), strings.Trim(fmt.Sprintf("%d", raw), "[]"),
 		hex.EncodeToString(raw), base64.RawStdEncoding.EncodeToString(raw),
 	}
 
