@@ -252,7 +252,7 @@ func TestSharedLoginsFormat(t *testing.T) {
 }
 
 // After a restart of the whole site, all gateways behind one address arrive together. Each is accepted
-// or told to try again, and each password is hashed once.
+// or gets a retryable error, and each password is hashed once.
 func TestColdStartRefusesNoGateway(t *testing.T) {
 	const gateways = 400
 	users := pausedUsers{newFakeUsers(), make(chan struct{})}
