@@ -297,10 +297,13 @@ func (s *leaderSearch) retry(err error) bool {
 // means that this host was dropped and has not noticed yet. The statement itself is not at fault,
 // so the error directs the client to another host.
 func (s *leaderSearch) finalError(method string, err error) error {
-	switch {
-	case method == methodReport, method == string(methodJoin), !errors.Is(err, &outcome.CodedError{Code: errcode.NotAdmitted}):
+	rejected := errors.Is(err, &outcome.CodedError{Code: errcode.NotAdmitted})
+	if !rejected || method == methodReport || method == string(methodJoin) {
 		return err
-	case s.mayHaveRun:
+	}
+
+	s.h.setRetired(true) // the host may stop before its next report is rejected
+	if s.mayHaveRun {
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return Readiness{State: Dropped, Description: err.Error(), Action: "connect to another host"}.Err()

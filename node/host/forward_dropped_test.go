@@ -49,3 +49,33 @@ func TestForwardOfDroppedHost(t *testing.T) {
 		}
 	})
 }
+
+// A client's statement may be rejected before any status report is. The host may stop right after that,
+// and must still refuse marked reads when it starts alone.
+func TestRejectedStatementRetiresHost(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := startPair(t)
+		c := tc.addHost(addrC, 9)
+		c.start()
+		if _, err := a.CreateDnode(t.Context(), addrC, ""); err != nil {
+			t.Fatal(err)
+		}
+		tc.waitFor("the host serves", func() bool { return c.Readiness().State == Serving })
+		for _, h := range []*testHost{a, b} {
+			h.Host.Handle(methodReport, func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
+				return nil, outcome.ErrNotRun
+			})
+		}
+
+		if err := a.DropDnode(t.Context(), 3); err != nil {
+			t.Fatal(err)
+		}
+		tc.waitFor("a statement is rejected", func() bool {
+			_, err := c.Forward(t.Context(), id.Mnode, methodView, make([]byte, 8))
+			return err != nil && outcome.Coded(err).Code == errcode.NoDnode
+		})
+		if !c.record.Retired() {
+			t.Error("the host told a client of its removal, but did not save it")
+		}
+	})
+}
