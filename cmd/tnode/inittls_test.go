@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -23,7 +24,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
-	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -270,10 +270,25 @@ func serveBackupJobs(t *testing.T, h *programs.Process) {
 			if err != nil {
 				return
 			}
-			_ = schedule.Serve(t.Context(), conn, conn, executeBackupJob) // the host repeats a job without a result
-			conn.Close()
+			runBackupJob(t, conn.(*net.UnixConn))
 		}
 	})
+}
+
+// runBackupJob runs a job in its own process, like tnoded-backup@.service, and closes conn.
+func runBackupJob(t *testing.T, conn *net.UnixConn) {
+	defer conn.Close()
+	socket, err := conn.File()
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer socket.Close()
+
+	job := exec.CommandContext(t.Context(), os.Args[0], "backup", "job")
+	job.Env = append(os.Environ(), "RUN_AS_TNODE=1")
+	job.Stdin, job.Stdout = socket, socket
+	_ = job.Run() // the host repeats a job without a result
 }
 
 func TestRebuildHasTheNewestCA(t *testing.T) {
