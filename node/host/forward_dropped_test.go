@@ -75,7 +75,7 @@ func TestRejectedStatementRetiresHost(t *testing.T) {
 			return err != nil && outcome.Coded(err).Code == errcode.NoDnode
 		})
 		if !c.record.Retired() {
-			t.Error("the host told a client of its removal, but did not save it")
+			t.Error("the host reported its removal to a client, but did not save it")
 		}
 	})
 }
