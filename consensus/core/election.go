@@ -47,6 +47,9 @@ type election struct {
 	lastMove   lastMove       // backoff for moving the group to a better host
 	awaitsPeer bool           // it has known no leader since it was attached; see Machine.peerWait
 
+	// leaderHeardAt is the time of the last Raft message from the current or the previous leader.
+	leaderHeardAt time.Duration
+
 	scheduled   scheduledCampaign // a campaign that is due later
 	requestedAt time.Duration     // when the arbitrator was last asked for its vote
 	waited      time.Duration     // since then, without stalls of the connection; see campaignInStep

@@ -218,8 +218,8 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 	m.announce(g)
 }
 
-// elected initializes the leader state. A replica starts out responsive, for Config.SilentAfter,
-// only if a frame from its host arrived within that time and within the failover timeout (R15).
+// elected initializes the leader state. A replica that seems alive starts out responsive, for
+// Config.SilentAfter (R15).
 func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		engagement: newEngagement(m.conf, m.now), lastIndex: g.log.last.Index,
@@ -229,7 +229,7 @@ func (m *Machine) elected(g *group) {
 	}
 
 	for r, mem := range g.conf.members {
-		if l := m.peer(mem.UUID); l.heard && !m.isSilent(l) && m.now-l.heardAt <= m.conf.SilentAfter {
+		if m.seemsAlive(g, mem.UUID) {
 			g.heard[r] = m.now
 		} else {
 			// Any time more than SilentAfter ago marks the replica as silent.
@@ -241,6 +241,22 @@ func (m *Machine) elected(g *group) {
 	m.syncFeeders(g)
 	m.recordElection(g)
 	m.out.report(g.id, false, "became leader", "term", g.term)
+}
+
+// seemsAlive reports whether a new leader of g has recently heard from the replica on host u.
+// Followers rarely exchange messages, so any frame from their host counts. The previous leader must
+// have sent a message in g itself, because its replica may have failed on a running host.
+func (m *Machine) seemsAlive(g *group, u id.UUID) bool {
+	l := m.peer(u)
+	if !l.heard || m.isSilent(l) {
+		return false
+	}
+
+	heardAt := l.heardAt
+	if u == g.election.previous.leader {
+		heardAt = g.election.leaderHeardAt
+	}
+	return m.now-heardAt <= m.conf.SilentAfter
 }
 
 // deposed clears the leader state and fails the pending reads.

@@ -131,6 +131,10 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		return
 	}
 
+	if msg.From == g.leader || from == g.election.previous.leader {
+		g.election.leaderHeardAt = m.now
+	}
+
 	sender, known := g.conf.members[msg.From]
 	if t := r.GetType(); (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat) && g.ignoresHungLeader(msg.From, m.now) {
 		return
