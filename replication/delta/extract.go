@@ -197,11 +197,18 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 //	the pipe sends only local writes (OwnOnly)      leave the block out
 //	the block has passed through the sink           leave it out
 //	its origin has no pipe to the sink              send it, with this cluster added to its path
+//	its stored path ends with this cluster          the same, because the origin may expire it first
 //	its origin has such a pipe (Direct)             leave it out, and list the origin in Omitted
 func (x *extraction) forward(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for read := (op.PipedBlock{}); op.DecodePipedBlock(d, &read); {
 		b := read
+		last := len(b.Path) - 1
+		mustForward := last > 0 && b.Path[last] == x.Stream.Source
+		if mustForward {
+			b.Path = b.Path[:last] // the next cluster gets an ordinary path
+		}
+
 		if x.sinkMayHaveLost(&b) {
 			d.Fail(fault.ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
 			return
@@ -209,7 +216,7 @@ func (x *extraction) forward(d *unpack.Reader) {
 
 		switch {
 		case x.OwnOnly, slices.Contains(b.Path, x.Stream.Sink):
-		case !slices.Contains(x.Direct, b.Path[0]):
+		case mustForward, !slices.Contains(x.Direct, b.Path[0]):
 			b.Path = slices.Concat(b.Path, x.localPath)
 			x.addBlockIfNeeded(x.view.Catalog().TableByID(b.Table), b)
 			continue
