@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"strconv"
@@ -213,9 +214,39 @@ func (h *hubRun) awaitComplete(ctx context.Context, s *hubSite, endPoint string)
 	return errors.Join(violation, err)
 }
 
+// flowsAtHub returns the count and sum of the flows that the hub was last seen to have, by database.
+func (h *hubRun) flowsAtHub() map[string]string {
+	flows := map[string]string{}
+	for _, s := range h.sites {
+		flows["plant_"+s.name] = fmt.Sprint(s.model.flowAtHub())
+	}
+	return flows
+}
+
+// queryAcrossSites runs a query of all sites' databases between two equal observations of the hub.
+// Rows can still arrive after H3 holds, because H3 does not wait for those that a site has removed.
+func (h *hubRun) queryAcrossSites(ctx context.Context) ([]row, error) {
+	for {
+		before := h.flowsAtHub()
+		totals, err := h.hub.queryWithRetry(ctx, "SELECT dbname, COUNT(flow) AS n, SUM(flow) AS total FROM `plant_*`.pumps PARTITION BY dbname")
+		if err != nil {
+			return nil, err
+		}
+
+		for _, s := range h.sites {
+			if err := h.awaitComplete(ctx, s, h.hub.load.endPoint(0)); err != nil {
+				return nil, fmt.Errorf("%s: %w", s.name, err)
+			}
+		}
+		if maps.Equal(before, h.flowsAtHub()) {
+			return totals, nil
+		}
+	}
+}
+
 // checkAcrossSites compares a query of all sites' databases, and the list of sites, with the models.
 func (h *hubRun) checkAcrossSites(ctx context.Context) error {
-	totals, err := h.hub.queryWithRetry(ctx, "SELECT dbname, COUNT(flow) AS n, SUM(flow) AS total FROM `plant_*`.pumps PARTITION BY dbname")
+	totals, err := h.queryAcrossSites(ctx)
 	if err != nil {
 		return err
 	}
@@ -223,11 +254,10 @@ func (h *hubRun) checkAcrossSites(ctx context.Context) error {
 	for _, r := range totals {
 		got[r["dbname"]] = r["n"] + " " + r["total"]
 	}
-	for _, s := range h.sites {
-		if want := fmt.Sprint(s.model.flowAtHub()); got["plant_"+s.name] != want {
-			return fmt.Errorf("the query across sites has the count and sum %q for %s, want %q", got["plant_"+s.name], s.name, want)
-		}
+	if want := h.flowsAtHub(); !maps.Equal(got, want) {
+		return fmt.Errorf("the query across sites has the counts and sums %q, want %q", got, want)
 	}
+
 	listed, err := h.hub.queryWithRetry(ctx, "SHOW REPLICATION SITES")
 	if err != nil {
 		return err
