@@ -157,14 +157,15 @@ func TestRefusedHostChangesNothing(t *testing.T) {
 
 func TestReplacementChangesNothing(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := testhost.Pair(t, "maxFutureTime 1h")
+	pair := testhost.StartPair(t, "maxFutureTime 1h")
+	a, b, c := pair.Hosts[0], pair.Hosts[1], pair.Client
 	want := clusterSettings(t, b)
 	a.Stop() // its file has set the values
 	wipe(t, a)
 	programs.RestoreDnode(t, c, "1")
 	a.Configure("secondEp "+b.Peer, "keep 7", "balance 0", "numOfMnodes 1", "offlineThreshold 5", "maxFutureTime 2h", "alertCommand /bin/true")
 	awaitServing(t, a.Start())
-	awaitCell(t, c, "SHOW MNODES", "role", "slave")
+	pair.AwaitJoined() // the cluster now has the new host's first file
 	for _, h := range []*process{a, b} {
 		if got := clusterSettings(t, h); !slices.Equal(got, want) {
 			t.Errorf("got the settings %q, want %q", got, want)

@@ -117,7 +117,12 @@ func (c *Cluster) join() {
 	Await(c.T, "all hosts have joined", func() bool {
 		return c.Ready() && !slices.ContainsFunc(c.Hosts, func(h *Process) bool { return !serves(h) })
 	})
+	c.AwaitJoined()
+}
 
+// AwaitJoined waits until each host would restart as a member; see settled.CheckJoined.
+func (c *Cluster) AwaitJoined() {
+	c.T.Helper()
 	for _, h := range c.settledHosts() {
 		AwaitSeen(c.T, "the join is saved", func() (bool, string) {
 			err := settled.CheckJoined(h.DataDir, len(c.Hosts), c.wantMnodes())

@@ -118,8 +118,15 @@ func CheckJoined(dataDir string, hosts, mnodes int) error {
 	if err != nil {
 		return err
 	}
-	if v.Level.Has(level.Fourth) && len(v.Files) < hosts {
-		return fmt.Errorf("the saved metadata has the settings of %d of %d hosts", len(v.Files), hosts)
+
+	files := 0 // not len(v.Files), which may still count a replaced host
+	for _, d := range v.CurrentDnodes() {
+		if _, ok := v.Files[d.UUID]; ok {
+			files++
+		}
+	}
+	if v.Level.Has(level.Fourth) && files < hosts {
+		return fmt.Errorf("the saved metadata has the settings of %d of %d hosts", files, hosts)
 	}
 
 	g, _ := v.Group(id.Mnode) // without members if no metadata is saved yet
