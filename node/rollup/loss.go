@@ -17,7 +17,7 @@ import (
 // This file reports rows that were removed to free space before they were summarized, while a grace period
 // can still bring them back. It only raises the alarm, and stops neither the operator nor a pass.
 
-// checkHiddenRows fails if a shorter KEEP hides marked rows. A new mark of all time says nothing about
+// checkHiddenRows fails if a shorter KEEP hides marked rows. A mark of all time says nothing about
 // them, so the results for the first row decide.
 func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, state sourceState, now time.Time) error {
 	expiry := state.applied.Expiry
@@ -25,12 +25,15 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 		return nil
 	}
 
+	// Passes leave this much of a mark of all time if KEEP has frozen the first window, but hid none of its rows.
+	restOfAllTime := block.Range{From: expiry.OldestRow, To: p.window(expiry.OldestRow).To}
+
 	from := max(p.job.oldestResult(now), p.ceil(p.precision.Of(now.Add(-expiry.KeepOnDisk))))
 	for _, mark := range slices.Concat(state.Taken.Rows, state.Marked.Rows) {
 		span := block.Range{From: max(mark.From, from), To: min(mark.To, expiry.VisibleFrom)}
 		first, err := p.firstStored(ctx, stable, span)
 		isLost := first != nil
-		if isLost && mark.From == math.MinInt64 {
+		if isLost && (mark.From == math.MinInt64 || mark == restOfAllTime) {
 			if p.Query.Where == nil { // otherwise this row may need no result
 				span = p.window(first.Timestamp)
 			}

@@ -219,6 +219,30 @@ func TestKeepShortenedTooEarly(t *testing.T) {
 	}
 }
 
+// The first KEEP freezes the day but hides no row, so a new stream cannot finish its mark. The results must
+// still decide whether the second KEEP comes too early.
+func TestKeepShortenedTwice(t *testing.T) {
+	t.Parallel()
+	for name, isSummarized := range map[string]bool{"same target": true, "new target": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := &summarizedDay{t: t, c: testhost.Start(t), start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour)}
+			d.run(createBoth + "put 12 2;" + createDaily + "wait; expire; DROP STREAM s")
+			if !isSummarized {
+				d.run("DROP STABLE h.r")
+			}
+			d.run(createDaily + "wait; ALTER DATABASE d KEEP 4d; put 72 8")
+
+			if !isSummarized {
+				awaitStreamError(t, d.c.Client, "a shorter KEEP hid rows")
+				return
+			}
+			d.c.AwaitCells("SELECT SUM(total) FROM h.r", "10")
+			d.run("put 73 16; wait") // the round after the one that has looked for hidden rows
+		})
+	}
+}
+
 // A result for the same window, of another table or of fewer rows, must not hide the loss.
 func TestRemovalOfUnsummarizedRows(t *testing.T) {
 	t.Parallel()
