@@ -345,3 +345,19 @@ func TestRowsThatAReplicatedDropHides(t *testing.T) {
 		}
 	}
 }
+
+// The sink's clock is behind, so a DROP arrives before its own time.
+func TestOriginOfDrop(t *testing.T) {
+	for _, drop := range []op.Trash{{Name: "p"}, {Name: createPumps.Name, Stable: true}} {
+		a, b := newSites(t)
+		a.run(createPumps, pump())
+		a.must(exchange(a, b))
+		drop.Grace = catalog.Grace{Dropped: a.Clock.UnixMilli(), Until: a.Clock.Add(time.Hour).UnixMilli()}
+		a.run(drop)
+		*b.Clock = b.Clock.Add(-time.Minute)
+		a.must(a.ship(b))
+		if own, delivered := a.Trashed()[0], b.Trashed()[0]; own.IsFromPipe() || !delivered.IsFromPipe() {
+			t.Errorf("%s: IsFromPipe is %t at the source, and %t at the sink", drop.Name, own.IsFromPipe(), delivered.IsFromPipe())
+		}
+	}
+}

@@ -196,8 +196,7 @@ func (w *removalWatch) dropLoss(v *vnode.Vnode, t *catalog.Trashed) (string, err
 	if newer, err := v.HidesNewerRows(t, lateDropMargin); newer || err != nil {
 		return "arrived late, and moved newer rows", err
 	}
-	// This cluster starts the grace period of its own DROP before it dates the statement.
-	ranHere := w.piped && t.Dropped <= t.SharedAt.Time().UnixMilli()
+	ranHere := w.piped && !t.IsFromPipe()
 	if w.sourceKeep == 0 || ranHere {
 		return "", nil
 	}

@@ -91,7 +91,7 @@ func (a *applier) applyRemoteDrop(remote *op.TableState, plan TablePlan, grace c
 	case a.state.liveLocked(remote, plan.lastDrop, plan.local) && remote.Revives(plan.local.Incarnation):
 		a.restoreTable(plan.local, remote.Incarnation) // dropped and already undropped: keep the table
 	default:
-		a.trashTable(plan.local, grace, plan.lastDrop.DroppedAt)
+		a.trashDelivered(plan.local, grace, plan.lastDrop.DroppedAt)
 	}
 }
 
@@ -204,7 +204,9 @@ func (a *applier) applyRemoteStableDrop(remote *op.SchemaDef, plan StablePlan, g
 	case remote.Live(plan.lastDrop, plan.local) && remote.Schema.Incarnation.Revives(plan.local.Schema().Incarnation):
 		a.setIncarnation(plan.local, remote.Schema.Incarnation) // dropped and already undropped: keep it
 	default:
-		a.moveToTrash(&catalog.Trashed{Name: remote.Name, Stable: plan.local, Grace: grace, SharedAt: plan.lastDrop.DroppedAt})
+		a.moveToTrash(&catalog.Trashed{
+			Name: remote.Name, Stable: plan.local, Grace: grace, SharedAt: plan.lastDrop.DroppedAt, Delivered: true,
+		})
 	}
 }
 
@@ -226,7 +228,7 @@ func (a *applier) createRemoteStable(remote *op.SchemaDef, grace catalog.Grace) 
 	// Apply the DROPs and UNDROPs of children that arrived while the super table was in the trash.
 	drops := a.dropsUnder(trashed.Stable)
 	for _, child := range a.childrenCoveredByDrops(trashed.Stable, drops) {
-		a.trashTable(child, cmp.Or(grace, trashed.Grace), a.state.tableTombstoneLocked(child.Identity()).DroppedAt)
+		a.trashDelivered(child, cmp.Or(grace, trashed.Grace), a.state.tableTombstoneLocked(child.Identity()).DroppedAt)
 	}
 	a.restoreUndroppedChildren(drops)
 }

@@ -41,6 +41,11 @@ func (a *applier) trashTable(t *catalog.Table, grace catalog.Grace, sharedAt hlc
 	a.moveToTrash(&catalog.Trashed{Name: t.Name, Table: t, Grace: grace, SharedAt: sharedAt})
 }
 
+// trashDelivered is trashTable for the drop of another cluster.
+func (a *applier) trashDelivered(t *catalog.Table, grace catalog.Grace, sharedAt hlc.Timestamp) {
+	a.moveToTrash(&catalog.Trashed{Name: t.Name, Table: t, Grace: grace, SharedAt: sharedAt, Delivered: true})
+}
+
 // moveToTrash moves a table or super table to the trash, and purges it if it has no grace period.
 func (a *applier) moveToTrash(t *catalog.Trashed) {
 	t.Pos = a.pos

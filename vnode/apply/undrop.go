@@ -61,7 +61,7 @@ func (a *applier) undropStable(t *catalog.Trashed, incarnation catalog.Incarnati
 			// A later table of that name was dropped.
 			a.restoreTable(child, a.undropIncarnation(child.Identity(), s, child.Incarnation, true))
 		} else {
-			a.trashTable(child, t.Grace, lastDrop.DroppedAt)
+			a.trashDelivered(child, t.Grace, lastDrop.DroppedAt)
 		}
 	}
 	a.restoreUndroppedChildren(drops)

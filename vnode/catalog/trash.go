@@ -48,6 +48,9 @@ type Trashed struct {
 
 	Pos      ObjectID      // log position of the drop
 	SharedAt hlc.Timestamp // the time of the drop if it is shared; zero if it is local
+
+	// Delivered is true if a pipe has brought the drop. It only serves an alarm, and is not stored; see IsFromPipe.
+	Delivered bool
 }
 
 // Created returns when the table or super table was created.
@@ -138,3 +141,7 @@ func (c *Catalog) lastTrashed(matches func(*Trashed) bool) (found *Trashed) {
 
 // DropTime returns when the DROP was run, on whichever cluster. It is meaningless for a local drop.
 func (t *Trashed) DropTime() time.Time { return t.SharedAt.Time() }
+
+// IsFromPipe reports whether another cluster ran the DROP. It is meaningless for a local drop. After a
+// restart it relies on the clocks: a cluster starts the grace period of its own DROP before it dates the statement.
+func (t *Trashed) IsFromPipe() bool { return t.Delivered || t.Dropped > t.DropTime().UnixMilli() }
