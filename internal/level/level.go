@@ -23,13 +23,14 @@ const (
 	Third  Level = 3 // everything in release 0.3.0
 	Fourth Level = 4 // everything that release 0.4.0 adds
 	Fifth  Level = 5 // everything that release 0.5.0 adds
+	Sixth  Level = 6 // everything that release 0.6.0 adds
 )
 
 // Newest is the highest level that this program supports.
-const Newest = Fifth
+const Newest = Sixth
 
 // OldestPeer is the level of the oldest program that this one connects to: the previous release.
-const OldestPeer = Fourth
+const OldestPeer = Fifth
 
 // OldestData is the level of the oldest data directory or backup that this program reads.
 // Unlike OldestPeer, it does not rise with a release, because a backup must stay readable for years.

@@ -34,7 +34,7 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 	}
 }
 
-var levelNames = map[level.Level]string{level.Third: "third", level.Fourth: "fourth", level.Fifth: "fifth"}
+var levelNames = map[level.Level]string{level.Third: "third", level.Fourth: "fourth", level.Fifth: "fifth", level.Sixth: "sixth"}
 
 func listFile(levelName string) string { return "testdata/" + levelName + "-level" }
 
