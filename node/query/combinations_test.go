@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // queryParts lists alternatives for each part of a query, separated by |.
@@ -34,12 +35,13 @@ func TestClauseCombinations(t *testing.T) {
 	_, e := newHostPair(t, 0, 0)
 	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
 	queries := len(sample.Of(t, 0, 10_000))
+	random := rand.New(rand.NewPCG(seeds.For(t), 0))
 	valid := 0
 	for range queries {
 		var words []string
 		for _, part := range queryParts {
 			choices := strings.Split(part, "|")
-			words = append(words, choices[rand.IntN(len(choices))])
+			words = append(words, choices[random.IntN(len(choices))])
 		}
 		if checkRunsSafely(t, e, strings.Join(words, " ")) {
 			valid++

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // Each subquery has the columns t, k and x. Nothing is pushed past a LIMIT, which gives the expected result.
@@ -74,9 +75,8 @@ func TestPushdownKeepsResult(t *testing.T) {
 // A page may end after any row, because of its size or its duration, without changing the result.
 func TestResultDoesNotDependOnPages(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
 	_, e := newHostPair(t, 0, 0)
-	fillRandomly(t, e, rand.New(rand.NewPCG(seed, 0)), 14, 300)
+	fillRandomly(t, e, rand.New(rand.NewPCG(seeds.For(t), 0)), 14, 300)
 	whole := e.config
 	for _, statement := range sample.From(t, pagedQueries) {
 		e.config.PageBytes, e.config.PageDuration = whole.PageBytes, whole.PageDuration
@@ -84,7 +84,7 @@ func TestResultDoesNotDependOnPages(t *testing.T) {
 		for _, c := range []Config{{PageBytes: 100, PageDuration: time.Hour}, {PageBytes: 3000, PageDuration: time.Hour}, {PageBytes: whole.PageBytes, PageDuration: 1}} {
 			e.config.PageBytes, e.config.PageDuration = c.PageBytes, c.PageDuration
 			if got := run(t, e, statement); !slices.Equal(got, want) {
-				t.Errorf("seed %d, pages of %d bytes or %s: %s: got %d rows, which differ from the %d of whole pages", seed, c.PageBytes, c.PageDuration, statement, len(got), len(want))
+				t.Errorf("pages of %d bytes or %s: %s: got %d rows, which differ from the %d of whole pages", c.PageBytes, c.PageDuration, statement, len(got), len(want))
 			}
 		}
 	}

@@ -72,7 +72,7 @@ func run(ctx context.Context) (err error) {
 			}
 		}()
 	}
-	fmt.Printf("seed %d, logs in %s\n", *seed, workDir)
+	fmt.Printf("seed %d, logs in %s\n", seed, workDir)
 	if *twoPairs {
 		return runTwoPairs(ctx, workDir)
 	}
@@ -131,7 +131,7 @@ func newCluster(ctx context.Context, r *rig.Rig, workDir string, set setup) (*cl
 			return nil, err
 		}
 	}
-	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(*seed, 0)), kinds: map[string]int{}}
+	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(seed, 0)), kinds: map[string]int{}}
 	hosts := cl.endPoints(set.hosts)
 	cl.load = newLoad(hosts, *writers, set.delays)
 	cl.registers = newRegisters(hosts, *keys, *clients, cl.random, cl.load)

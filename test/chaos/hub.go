@@ -68,7 +68,7 @@ func newSide(workDir, name, binDir string, id int, hosts []string) (*side, error
 	if err != nil {
 		return nil, err
 	}
-	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(*seed, uint64(id))), kinds: map[string]int{}}
+	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(seed, uint64(id))), kinds: map[string]int{}}
 	cl.load = newLoad(cl.endPoints(hosts), 0, clientDelays{})
 	return &side{cluster: cl, name: name}, nil
 }

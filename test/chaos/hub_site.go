@@ -105,7 +105,7 @@ func (s *hubSite) timestamp(second int) int64 { return s.epoch.UnixMilli() + 100
 // collect writes the samples that are due once a second, until running is done. Like Telegraf, it
 // retries a batch until it is acknowledged, and buffers the samples of that time.
 func (s *hubSite) collect(ctx, running context.Context) error {
-	random := rand.New(rand.NewPCG(*seed, ^uint64(s.number)))
+	random := rand.New(rand.NewPCG(seed, ^uint64(s.number)))
 	httpClient := s.load.longTimeoutClient()
 	host := 0
 	for next := 0; running.Err() == nil; sleep(running, time.Second) {

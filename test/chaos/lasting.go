@@ -71,9 +71,9 @@ type lastingRound struct {
 }
 
 func (s *lastingScenario) injectFaults(ctx context.Context, n int) (string, error) {
-	roundSeed := *seed + uint64(n)
+	roundSeed := seed + uint64(n)
 	r := &lastingRound{lastingScenario: s, conditions: drawConditions(roundSeed)}
-	description := fmt.Sprintf("SEED=%d (%v)", roundSeed, r.conditions)
+	description := fmt.Sprintf("TEST_SEED=%d (%v)", roundSeed, r.conditions)
 	if err := r.prepare(ctx); err != nil {
 		return description, err
 	}

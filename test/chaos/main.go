@@ -38,10 +38,11 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 var (
@@ -59,11 +60,13 @@ var (
 	clients        = flag.Int("clients", 16, "clients that share the registers")
 	keys           = flag.Int("keys", 8, "number of registers in the linearizability check")
 	only           = flag.String("fault", "", "only faults whose name contains this")
-	seed           = flag.Uint64("seed", 0, "seed for the order of faults; 0 picks a random one")
 	ddl            = flag.Bool("ddl", true, "create and drop databases concurrently")
 	dir            = flag.String("dir", "", "directory to keep data and logs in; by default a temporary one, kept only after a failure")
 	plantFile      = flag.String("plant", "", "apply this patch to a copy of the tree, and fail unless the checks detect its bug")
 )
+
+// seed determines the order of faults.
+var seed = seeds.Base()
 
 func main() {
 	flag.Parse()
@@ -79,11 +82,9 @@ func main() {
 		}
 		os.Exit(code)
 	}
-	if *seed == 0 {
-		*seed = uint64(time.Now().UnixNano())
-	}
 	if err := run(ctx); err != nil {
-		fmt.Fprintf(os.Stderr, "chaos: seed %d: %v\n", *seed, err)
+		fmt.Fprintf(os.Stderr, "chaos: %v\n", err)
+		fmt.Fprintf(os.Stderr, "replay: %s=%d go run ./test/chaos %s\n", seeds.Variable, seed, strings.Join(os.Args[1:], " "))
 		os.Exit(1)
 	}
 	fmt.Println("nothing lost, nothing stale")

@@ -54,7 +54,7 @@ var pipedDatabases = []string{"d", "x", "e"}
 const walRetentionKB = 2048
 
 func runTwoPairs(ctx context.Context, workDir string) (err error) {
-	j := &twoPairRun{random: rand.New(rand.NewPCG(*seed, 0))}
+	j := &twoPairRun{random: rand.New(rand.NewPCG(seed, 0))}
 	if err := os.MkdirAll(workDir, 0o700); err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package clients
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -17,13 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/influxdb"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // This file sends generated lines to InfluxDB 1 and to a pair, and compares what they store. The names
 // differ, so the comparison does not use them. Instead, every generated value is unique, and both systems
 // must have the same values, grouped into the same tables, rows and columns.
-
-var linesSeed = flag.Uint64("lines-seed", 1, "seed of TestAgainstInfluxDB")
 
 // similarNames are escaped for a line. Each serves as a measurement, a tag key and a field key.
 var similarNames = []string{
@@ -183,13 +181,12 @@ func (p pair) readGroups() groups {
 
 func TestAgainstInfluxDB(t *testing.T) {
 	t.Parallel()
-	t.Logf("replay with: go test ./test/clients -run TestAgainstInfluxDB -lines-seed %d", *linesSeed)
 	p := startPair(t, "CREATE DATABASE d REPLICA 2 PRECISION 'ns'")
 	influx := influxdb.Start(t, "root", "taosdata")
 	defer influx.Stop()
 	postInflux(t, influx.HTTP, "/query?q=CREATE+DATABASE+d", "")
 
-	g := lineGenerator{Rand: rand.New(rand.NewPCG(*linesSeed, 0)), start: time.Now().Unix() - 3600, types: map[string]int{}}
+	g := lineGenerator{Rand: rand.New(rand.NewPCG(seeds.For(t), 0)), start: time.Now().Unix() - 3600, types: map[string]int{}}
 	for batch := range 40 {
 		var lines strings.Builder
 		for range 1 + g.IntN(60) {

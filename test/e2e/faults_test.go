@@ -14,12 +14,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
-var (
-	seed   = flag.Uint64("seed", 0, "seed for the targets and timing of faults in the UnderFire tests; 0 picks and prints a new one")
-	rounds = flag.Int("rounds", 1, "how often each target is killed and frozen in the UnderFire tests")
-)
+var rounds = flag.Int("rounds", 1, "how often each target is killed and frozen in the UnderFire tests")
 
 // faultCluster is a cluster that is reconfigured under continuous writes while its processes are
 // killed and frozen.
@@ -33,12 +31,11 @@ type faultCluster struct {
 // newFaultCluster starts a cluster with the given number of hosts and starts the write load.
 func newFaultCluster(t *testing.T, hosts int) *faultCluster {
 	t.Helper()
-	n := *seed
-	if n == 0 {
-		n = rand.Uint64N(1_000_000) + 1
+	f := &faultCluster{
+		cluster: startCluster(t, hosts, fastMoveConfig...),
+		rng:     rand.New(rand.NewPCG(seeds.For(t), 0)),
+		dnodes:  map[*process]string{},
 	}
-	t.Logf("replay: go test ./test/e2e -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
-	f := &faultCluster{cluster: startCluster(t, hosts, fastMoveConfig...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}}
 	for i, h := range f.Hosts {
 		f.dnodes[h] = fmt.Sprint(i + 1)
 	}

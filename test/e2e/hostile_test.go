@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/hostile"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 var hostileFor = flag.Duration("hostile-for", 8*time.Second, "how long TestHostileStatements sends generated statements")
@@ -65,8 +65,7 @@ func sendAsApp(ctx context.Context, h *process, statement string, timeout time.D
 // TestHostileStatements checks that two small hosts survive generated statements without the help
 // of the backstop, and keep serving another account.
 func TestHostileStatements(t *testing.T) {
-	c, seed := startSmallPair(t, 50_000), cmp.Or(*seed, rand.Uint64())
-	t.Logf("-seed %d", seed)
+	c, seed := startSmallPair(t, 50_000), seeds.For(t)
 	ctx, cancel := context.WithTimeout(t.Context(), *hostileFor)
 	var clients sync.WaitGroup
 	defer clients.Wait()

@@ -1,7 +1,7 @@
 package model
 
 import (
-	"cmp"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // This file compares the history of alarms on values with a direct calculation, millisecond by millisecond. Rows are
@@ -77,12 +78,12 @@ func (a modelAlarm) events(running, flow map[int64]int, from, to int64) (events 
 	return events
 }
 
+var alarmRunLength = flag.Duration("for", 40*time.Second, "how long TestAlarmHistory writes rows")
+
 func TestAlarmHistory(t *testing.T) {
 	t.Parallel()
-	seed := cmp.Or(*seedFlag, rand.Uint64())
-	length := cmp.Or(*duration, 40*time.Second)
-	t.Logf("replay: go test ./test/model -run '%s' -seed %d -for %s", t.Name(), seed, length)
-	random := rand.New(rand.NewPCG(seed, 0))
+	length := *alarmRunLength
+	random := rand.New(rand.NewPCG(seeds.For(t), 0))
 
 	c := programs.NewCluster(t, 2).Start()
 	exec := func(format string, args ...any) { programs.Query(t, c.Client, fmt.Sprintf(format, args...)) }

@@ -2,10 +2,10 @@
 // and wrong clocks against real processes, and after each step compares the result
 // of queries with an in-memory model of what the documentation promises.
 //
-// Each run draws a new seed and prints the command that replays it:
+// A failing run prints the command that replays it.
 //
-//	go test ./test/model                 a short run for each cluster layout
-//	go test ./test/model -for 20m -timeout 0
+//	go test ./test/model               a short run for each cluster layout
+//	make hunt ONLY=model TIME=20m      longer runs with fresh seeds
 //
 // The layouts are one host, a pair with and without a trash, three hosts, and two
 // clusters that are joined by a one-way pipe or by pipes in both directions. In the

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // This file checks HELD_AVG against a direct calculation, minute by minute. The model forgets no value that
@@ -33,16 +34,17 @@ type heldRun struct {
 
 func TestHeldValues(t *testing.T) {
 	t.Parallel()
-	for end, again := time.Now().Add(*duration), true; again; {
-		again = t.Run("run", runHeldValues) && time.Now().Before(end)
+	for name, grace := range map[string]string{"grace": "dropGrace 1h", "nograce": "dropGrace 0"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runHeldValues(t, grace)
+		})
 	}
 }
 
-func runHeldValues(t *testing.T) {
-	seed := cmp.Or(*seedFlag, rand.Uint64())
-	t.Logf("replay: go test ./test/model -run '%s' -seed %d -steps %d", t.Name(), seed, *stepCount)
+func runHeldValues(t *testing.T, grace string) {
 	r := &heldRun{
-		cluster: startCluster("pair", programs.NewCluster(t, 2, []string{"dropGrace 0", "dropGrace 1h"}[seed%2])), random: rand.New(rand.NewPCG(seed, 0)),
+		cluster: startCluster("pair", programs.NewCluster(t, 2, grace)), random: rand.New(rand.NewPCG(seeds.For(t), 0)),
 		first: (time.Now().UnixMilli()/dayMillis - heldDays - 1) * dayMillis, values: map[string]map[int]int{},
 	}
 	r.exec("CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 100d")

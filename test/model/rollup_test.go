@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // This file checks the invariants U1 to U4 of package node/rollup. Two streams summarize d.m by day. The
@@ -78,22 +79,18 @@ func TestRollups(t *testing.T) {
 	for name, grace := range map[string]bool{"grace": true, "nograce": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for end, again := time.Now().Add(*duration), true; again; {
-				again = t.Run("run", func(t *testing.T) { runRollups(t, grace) }) && time.Now().Before(end)
-			}
+			runRollups(t, grace)
 		})
 	}
 }
 
 func runRollups(t *testing.T, grace bool) {
-	seed := cmp.Or(*seedFlag, rand.Uint64())
-	t.Logf("replay: go test ./test/model -run '%s' -seed %d -steps %d", t.Name(), seed, *stepCount)
 	var config []string
 	if !grace {
 		config = []string{"dropGrace 0"}
 	}
 	r := &rollupRun{
-		cluster: startCluster("pair", programs.NewCluster(t, 2, config...)), random: rand.New(rand.NewPCG(seed, 0)), grace: grace,
+		cluster: startCluster("pair", programs.NewCluster(t, 2, config...)), random: rand.New(rand.NewPCG(seeds.For(t), 0)), grace: grace,
 		first: (time.Now().UnixMilli()/dayMillis - 30) * dayMillis,
 		rows:  map[string]map[int64][2]int{}, sites: map[string]int{},
 		removals: map[string][]rowLoss{}, possible: map[windowKey][]result{}, mayStay: map[windowKey]bool{},

@@ -16,13 +16,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
-var (
-	seedFlag  = flag.Uint64("seed", 0, "seed of the run; 0 draws a new one")
-	stepCount = flag.Int("steps", 0, "number of steps in a run; 0 means 50, or 150 with -for")
-	duration  = flag.Duration("for", 0, "repeat runs with new seeds for this long")
-)
+var stepCount = flag.Int("steps", 0, "number of steps in a run; 0 means 50 for TestModel, and each step once for the streams")
 
 func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 
@@ -56,11 +53,7 @@ func TestModel(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, l := range layouts {
 		wg.Go(func() {
-			t.Run(l.name, func(t *testing.T) {
-				for end, again := time.Now().Add(*duration), true; again; {
-					again = t.Run("run", func(t *testing.T) { runSteps(t, l) }) && time.Now().Before(end)
-				}
-			})
+			t.Run(l.name, func(t *testing.T) { runSteps(t, l) })
 		})
 	}
 	wg.Wait()
@@ -134,11 +127,7 @@ type run struct {
 }
 
 func runSteps(t *testing.T, l layout) {
-	seed, count := cmp.Or(*seedFlag, rand.Uint64()), cmp.Or(*stepCount, 50)
-	if *duration > 0 {
-		count = cmp.Or(*stepCount, 150)
-	}
-	defer t.Logf("replay: go test ./test/model -run TestModel/%s -seed %d -steps %d", l.name, seed, count)
+	seed, count := seeds.For(t), cmp.Or(*stepCount, 50)
 	r := startRun(t, l, seed)
 	r.startCollector(seed)
 	var weighted []func(*run)

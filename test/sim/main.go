@@ -6,7 +6,6 @@
 // give equal runs, so a seed is enough to reproduce a bug.
 //
 //	go run ./test/sim -from 1 -seeds 2000        a range of seeds
-//	go run ./test/sim -for 200s                  a time budget, from a random seed
 //	go run ./test/sim -seed 4711 -trace          one seed, with a trace
 //	go run ./test/sim -scenario leader-killed    one scenario over a range of seeds
 //	go run ./test/sim -scenario sites            all scenarios with two sites, in turn
@@ -17,14 +16,14 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 func main() {
 	var o options
-	flag.Uint64Var(&o.from, "from", 1, "first `seed`")
+	flag.Uint64Var(&o.from, "from", seeds.Base(), "first `seed`; TEST_SEED sets the default")
 	flag.Uint64Var(&o.seeds, "seeds", 2000, "number of seeds")
-	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this much CPU time in each process, after every seed that ever failed")
 	flag.StringVar(&o.only, "scenario", "", "run only this `name`, see -list")
 	flag.Uint64Var(&o.seed, "seed", 0, "run only this seed")
 	flag.BoolVar(&o.trace, "trace", false, "print a trace of the run selected by -seed")
@@ -65,7 +64,6 @@ func exit(err error) {
 // options are the flags.
 type options struct {
 	from, seeds, seed uint64
-	budget            time.Duration
 	only              string
 	trace, keepGoing  bool
 	defaultTimeout    bool

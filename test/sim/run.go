@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -157,16 +156,6 @@ func runOne(o options) (err error) {
 // mark those again and again.
 const heapBytes = 128 << 20
 
-// cpuTime returns the CPU time that this process has used. The budget is in CPU time, so that a
-// busy machine runs as many seeds as an idle one.
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		panic(err) // Getrusage fails only for invalid arguments
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
 // runRange runs seeds in this process.
 func runRange(o options) error {
 	debug.SetGCPercent(-1)
@@ -176,9 +165,6 @@ func runRange(o options) error {
 	var runs, acks, reads, snapshots int
 	var gap time.Duration
 	for ; n < o.seeds; n++ {
-		if o.budget > 0 && cpuTime() >= o.budget {
-			break
-		}
 		if o.defaultTimeout && !usesDefaultTimeout(o.from+n) {
 			continue
 		}
@@ -220,9 +206,6 @@ func runProcesses(o options) error {
 	if procs <= 0 {
 		procs = runtime.NumCPU()
 	}
-	if o.budget > 0 {
-		o.from, o.seeds = 1+rand.Uint64N(1<<40), 1<<30*uint64(procs)
-	}
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
@@ -231,9 +214,6 @@ func runProcesses(o options) error {
 	var cmds []*exec.Cmd
 	for i := range uint64(procs) {
 		args := []string{"-procs", "1", "-from", itoa(o.from + i*share), "-seeds", itoa(min(share, o.seeds-min(o.seeds, i*share)))}
-		if o.budget > 0 {
-			args = append(args, "-for", o.budget.String())
-		}
 		if o.keepGoing {
 			args = append(args, "-all")
 		}

@@ -1,7 +1,6 @@
 package hosttest
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,11 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/resultset"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 var (
-	seedFlag    = flag.Uint64("seed", 0, "seed of TestDifferential; 0 picks a new one")
 	queryCount  = flag.Int("queries", 150, "number of random queries in each phase of TestDifferential; -short runs a quarter")
 	maxFailures = flag.Int("failures", 5, "number of wrong results to print in each phase of TestDifferential")
 )
@@ -26,9 +25,7 @@ var (
 // docs/reference/tdengine.md, and must not use the parser or the query engine.
 func TestDifferential(t *testing.T) {
 	t.Parallel()
-	seed := cmp.Or(*seedFlag, rand.Uint64())
-	defer t.Logf("replay: go test ./node/query/hosttest -run TestDifferential -seed %d -queries %d -short=%t", seed, *queryCount, testing.Short())
-	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	g := &generator{Rand: rand.New(rand.NewPCG(seeds.For(t), 0))}
 	pair := testhost.StartPair(t)
 	pair.Exec("CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
 	config := client.DefaultConfig()

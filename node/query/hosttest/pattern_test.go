@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
@@ -123,8 +124,7 @@ var patternQueries = []string{
 
 func TestPatternEqualsUnionAll(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	h, unionOf := newFleet(t, rand.New(rand.NewPCG(seed, 0)))
+	h, unionOf := newFleet(t, rand.New(rand.NewPCG(seeds.For(t), 0)))
 	gateways := map[string]*query.Engine{"small": h.newGateway(200), "whole": h.gateway}
 	for _, table := range []string{"st", "p1"} {
 		for _, text := range patternQueries {
@@ -134,7 +134,7 @@ func TestPatternEqualsUnionAll(t *testing.T) {
 			want := run(t, h.gateway, from(unionOf(table)))
 			for pages, e := range gateways {
 				if got := run(t, e, from("`ship_*`."+table)); !slices.Equal(got, want) {
-					t.Errorf("seed %d, table %s, %s pages: %s:\n got %q\nwant %q", seed, table, pages, text, got, want)
+					t.Errorf("table %s, %s pages: %s:\n got %q\nwant %q", table, pages, text, got, want)
 				}
 			}
 		}

@@ -7,7 +7,6 @@
 // printed. Save it in testdata to make it a regression test.
 //
 //	go run ./test/sim/pipes -from 1 -seeds 2000     a range of seeds
-//	go run ./test/sim/pipes -for 40s                a time budget, from a random seed
 //	go run ./test/sim/pipes -seed 4711 -trace       one seed, shrunk if it fails, with a trace
 //	go run ./test/sim/pipes -script FILE -trace     one script
 package main
@@ -17,7 +16,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -25,21 +23,21 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // options are the flags.
 type options struct {
 	from, seeds     uint64
-	budget          time.Duration
 	procs, failures int
 	trace           bool
 }
 
 func main() {
 	var o options
-	flag.Uint64Var(&o.from, "from", 1, "first `seed`")
+	flag.Uint64Var(&o.from, "from", seeds.Base(), "first `seed`; TEST_SEED sets the default")
 	flag.Uint64Var(&o.seeds, "seeds", 2000, "number of seeds")
-	flag.DurationVar(&o.budget, "for", 0, "run from a random seed for this long")
 	flag.IntVar(&o.procs, "procs", runtime.GOMAXPROCS(0), "seeds at a time")
 	flag.IntVar(&o.failures, "failures", 1, "stop after this many seeds have failed")
 	flag.BoolVar(&o.trace, "trace", false, "print a trace of each run")
@@ -51,8 +49,6 @@ func main() {
 	runtime.GOMAXPROCS(o.procs)
 	if *seed != 0 {
 		o.from, o.seeds = *seed, 1
-	} else if o.budget > 0 {
-		o.from, o.seeds = 1+rand.Uint64N(1<<40), 1<<40
 	}
 	var err error
 	switch {
@@ -90,7 +86,7 @@ func (o options) runSeeds() error {
 	began := time.Now()
 	for range o.procs {
 		all.Go(func() {
-			for int(failed.Load()) < o.failures && (o.budget == 0 || time.Since(began) < o.budget) {
+			for int(failed.Load()) < o.failures {
 				if n := taken.Add(1); n > o.seeds {
 					return
 				} else if !o.runSeed(o.from + n - 1) {

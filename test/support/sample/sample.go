@@ -3,20 +3,21 @@
 package sample
 
 import (
-	"math/rand/v2"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // oneIn is the sampling ratio: -short runs one in this many cases.
 const oneIn = 10
 
-// Of returns n consecutive case numbers that start at first. Under -short it returns a random
-// consecutive tenth of them, rounded up, and logs the range.
+// Of returns n consecutive case numbers that start at first. Under -short it returns a consecutive
+// tenth of them, rounded up, and logs the range. The seed of the test selects that tenth.
 func Of(t testing.TB, first, n uint64) []uint64 {
 	t.Helper()
 	if testing.Short() && n > 0 {
 		few := (n + oneIn - 1) / oneIn
-		first, n = first+rand.Uint64N(n-few+1), few
+		first, n = first+seeds.For(t)%(n-few+1), few
 		t.Logf("-short: cases %d to %d only; without it all of them run", first, first+n-1)
 	}
 	cases := make([]uint64, n)
