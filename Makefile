@@ -20,14 +20,14 @@ PRECOMPILE := $(GO) list $(COMPILE) -export -test -deps >/dev/null
 check check-all lint govulncheck test-release bench-speed bench-cost: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test test-long e2e race stress upgrade faults failovers doctors clients life console test-release bench-speed bench-cost
+WITH_PROGRAMS := test test-long hunt e2e race stress upgrade faults failovers doctors clients life console test-release bench-speed bench-cost
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test test-long e2e race stress clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test test-long hunt e2e race stress clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
 DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|stress|check|clients|life|console|promqltest
@@ -60,8 +60,8 @@ demo-hub: build ## three ships and a hub: one ship loses its link and catches up
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
-	$(PRECOMPILE) $(PRODUCT) ./test/lint
-	$(GOTEST) -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
+	$(PRECOMPILE) $(QUICK) ./test/lint
+	$(GOTEST) -short -timeout 30m -p 4 -parallel 4 -skip PowerCut $(QUICK) ./test/lint
 	$(GOTEST) ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 test-long: ## the unit tests that "make test" shortens or skips, whole: long loops and much data; no root
@@ -99,23 +99,24 @@ install-telegraf:
 
 # Nothing runs beside a test that depends on time. Only lint and sim share the cores, because both only compute.
 check: build ## what CI runs; prints the time of each target
-	$(MAKE) timed-test
+	$(MAKE) timed-test EXCEPT_SHORTENED=1
 	$(MAKE) -j2 timed-lint timed-sim
-	$(MAKE) -j1 timed-e2e timed-test-long
-	$(MAKE) timed-race PACKAGES="$(CORE)"
-	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console doctors life)
+	$(MAKE) -j1 $(addprefix timed-,test-long e2e race-core demo upgrade chaos console doctors life)
 
-check-all: ## check, and all slower tests; installs their tools; must pass before a release (root, Debian)
+check-all: export CHECK_RECORDS := $(CURDIR)/bin/checks
+check-all: ## check, and all slower tests; installs their tools; resumes on the same clean commit; must pass before a release (root, Debian)
 	.ci/install all
 	CI=1 $(MAKE) -j1 check check-slow
+	@.ci/stage
 
 check-slow: build
 	$(MAKE) -j1 timed-powercut timed-test-packages
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
-	$(MAKE) -j1 timed-clients timed-promqltest timed-race
+	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest
 
+# A stage inherits no flags. Otherwise "make -i" would record a failure as a pass.
 timed-%:
-	@start=$$(date +%s); $(MAKE) $* && echo "make $*: $$(($$(date +%s) - start)) s"
+	@MAKEFLAGS= .ci/stage $*
 
 # AS_ROOT precedes a command that needs root. Without root the target is skipped, except in CI.
 AS_ROOT = @[ "$$(id -u)" = 0 ] || { echo "$@: skipped, it needs root"; [ -z "$$CI" ]; exit; };
@@ -126,14 +127,24 @@ PRODUCT = $$($(GO) list ./... | grep -v /test/)
 CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go' ':!test' | xargs dirname | sort -u | sed 's|^|./|')
 # Those of them whose tests -short changes. Fuzz tests only run fewer mutations; see "make fuzz".
 SHORTENED = $$(git grep -lE 'testing\.Short|support/sample"' -- '*_test.go' ':!test' | xargs dirname | sort -ur | sed 's|^|./|')
+# "make check" leaves those out of "make test", because "make test-long" then runs them whole.
+QUICK = $(if $(EXCEPT_SHORTENED),$(call without,$(PRODUCT),$(SHORTENED)),$(SLOWEST) $(PRODUCT))
 # These start first, so that none of them runs alone at the end.
 SLOWEST = ./node ./node/rollup/hosttest ./node/pipes/hosttest ./node/query/hosttest ./node/query ./vnode
 # "make check" runs these under the race detector: the log, the quorum, the replicas, and whole clusters.
 CORE = ./node ./vnode ./node/host ./vnode/store ./consensus ./consensus/peer ./internal/wal ./arbitrator ./mnode ./replication
+# This lists the packages of the first argument that the second one lacks.
+without = $$($(GO) list $(1) | grep -vxF "$$($(GO) list $(2))")
 
 race: ## the unit tests of "make test" under the race detector, for packages with concurrency, or PACKAGES=
 	CGO_ENABLED=1 $(PRECOMPILE) -race $(or $(PACKAGES),$(CONCURRENT))
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race -short -timeout 30m -p 3 -skip PowerCut $(or $(PACKAGES),$(CONCURRENT))
+
+race-core:
+	$(MAKE) race PACKAGES="$(CORE)"
+
+race-rest:
+	$(MAKE) race PACKAGES="$$(echo $(call without,$(CONCURRENT),$(CORE)))"
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
@@ -142,9 +153,12 @@ lint: $(LINTER) ## golangci-lint and the tree's own checks
 govulncheck: ## known vulnerabilities in the code that the two programs call (internet, or VULNDB= the URL of a copy)
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(if $(VULNDB),-db $(VULNDB)) ./cmd/...
 
-sim: ## seeded simulations of quorum and pipes: FROM= SEEDS= for a range, else 200 s of fresh seeds and every seed that ever failed
-	$(GO) run ./test/sim $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 160s)
-	$(GO) run ./test/sim/pipes $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 40s)
+sim: ## seeded simulations of quorum and pipes, and every seed that ever failed: SEEDS= of each, from TEST_SEED
+	$(GO) run ./test/sim -seeds $(or $(SEEDS),6000)
+	$(GO) run ./test/sim/pipes -seeds $(or $(SEEDS),3000)
+
+hunt: ## search for bugs with fresh seeds: TIME=10m, ONLY="quorum pipes rollups alarms model queries"
+	test/hunt $(or $(TIME),10m) $(ONLY)
 
 # New inputs are shortened ten times only: Go's minute for each would be all of TIME.
 fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each core); "make test" runs their seeds and a few mutations
@@ -159,28 +173,28 @@ powercut: ## cut the power of a real file system under the log, the stores and t
 failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
 	$(GOTEST) -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
 
-chaos: build ## break real processes under load; histories, rows and digests are checked: DURATION= (or ROUNDS=) SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s)) $(if $(SEED),-seed $(SEED))
+chaos: build ## break real processes under load; histories, rows and digests are checked: DURATION= (or ROUNDS=) (root)
+	$(AS_ROOT) $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s))
 
-chaos-grow: build ## the same with four hosts that are added, dropped and unevenly loaded: DURATION= (else one round) SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED))
+chaos-grow: build ## the same with four hosts that are added, dropped and unevenly loaded: DURATION= (else one round) (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -grow -writers 8 $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1))
 
-chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -faults-per-round 10,-rounds 1 -faults-per-round 2) $(if $(SEED),-seed $(SEED))
+chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -faults-per-round 10,-rounds 1 -faults-per-round 2)
 
-chaos-hub: build ## sites behind NAT send rows and rollups to a hub, which must keep them: SITES= DURATION= SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -hub $(or $(SITES),3) -for $(or $(DURATION),30s) $(if $(SEED),-seed $(SEED))
+chaos-hub: build ## sites behind NAT send rows and rollups to a hub, which must keep them: SITES= DURATION= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -hub $(or $(SITES),3) -for $(or $(DURATION),30s)
 
 # This test waits for mode sync under load, which hosts never reach if other work keeps stalling them.
-chaos-sites: build ## the same with 2 + 2 hosts in two sites, which fail and switch over: DURATION= (else one short round) SEED= (root)
-	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3) $(if $(SEED),-seed $(SEED))
+chaos-sites: build ## the same with 2 + 2 hosts in two sites, which fail and switch over: DURATION= (else one short round) (root)
+	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3)
 
 # Like chaos-sites, this test requires mode sync under load.
-chaos-lasting: build ## lasting slow links, slow disks and pauses; a pair that reports OK loses a machine: DURATION= (else one round) SEED= (root, strace)
-	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -lasting $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED))
+chaos-lasting: build ## lasting slow links, slow disks and pauses; a pair that reports OK loses a machine: DURATION= (else one round) (root, strace)
+	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -lasting $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1))
 
-chaos-space: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -space -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))
+chaos-space: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -space -for $(or $(DURATION),4m)
 
 stale: build ## plant stale reads into a copy of the programs: chaos must find them (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s
@@ -285,5 +299,5 @@ $(LINTER): tools/go.mod go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-programs bench-speed bench-cost deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-programs bench-speed bench-cost deb rpm install test-packages
 .PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf

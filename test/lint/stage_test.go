@@ -1,0 +1,96 @@
+package lint
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+)
+
+// stageMakefile has a stage that fails while the file "broken" exists, and one that edits the tree.
+const stageMakefile = `
+unit:
+	@echo unit has run
+	@[ ! -e broken ]
+edit:
+	@echo edit has run
+	@touch edited
+`
+
+// A stageRepo is a git repository in which .ci/stage keeps records.
+type stageRepo struct {
+	t   *testing.T
+	dir string
+}
+
+func newStageRepo(t *testing.T) *stageRepo {
+	for _, program := range []string{"git", "make"} {
+		if _, err := exec.LookPath(program); err != nil {
+			prereq.Missing(t, program, " is not installed")
+		}
+	}
+	r := &stageRepo{t: t, dir: t.TempDir()}
+	if err := os.WriteFile(filepath.Join(r.dir, "Makefile"), []byte(stageMakefile), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.expect("git init -q; printf 'records\nbroken\n' >.gitignore; git add .; git commit -qm first; echo done", "done")
+	return r
+}
+
+// expect runs a shell command, in which $stage is the script, and fails the test unless its output contains want.
+func (r *stageRepo) expect(command, want string) string {
+	r.t.Helper()
+	script, err := filepath.Abs("../../.ci/stage")
+	if err != nil {
+		r.t.Fatal(err)
+	}
+
+	cmd := exec.Command("sh", "-c", command)
+	cmd.Dir = r.dir
+	cmd.Env = []string{
+		"PATH=" + os.Getenv("PATH"), "stage=" + script, "CHECK_RECORDS=" + filepath.Join(r.dir, "records"),
+		"GIT_AUTHOR_NAME=a", "GIT_COMMITTER_NAME=a", "EMAIL=a@example.com",
+	}
+	output, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(output), want) {
+		r.t.Fatalf("%s: got %v and %q, want %q", command, err, output, want)
+	}
+	return string(output)
+}
+
+func TestStageResumesOnlyOnTheSameCleanCommit(t *testing.T) {
+	const runs, skips = "has run", "in an earlier run"
+	r := newStageRepo(t)
+	r.expect("$stage unit", runs)
+	if output := r.expect("$stage unit", skips); strings.Contains(output, runs) {
+		t.Errorf("a passed stage ran again: %q", output)
+	}
+
+	r.expect("TEST_SEED=2 $stage unit", runs)
+	r.expect("CHECK_RECORDS= $stage unit", runs)
+	r.expect("touch new; $stage unit", runs)
+	r.expect("$stage unit", runs)
+	r.expect("git add new; git commit -qm second; $stage unit", runs)
+
+	r.expect("$stage edit", runs)
+	r.expect("rm edited; $stage edit", runs)
+}
+
+func TestStageRecordsEveryFailure(t *testing.T) {
+	r := newStageRepo(t)
+	r.expect("touch broken; ! $stage unit", "make unit failed")
+	r.expect("! $stage unit", "has run")
+	r.expect("rm broken; $stage unit", "has run")
+
+	report := r.expect("$stage", "must be explained")
+	if got := strings.Count(report, "make unit failed"); got != 2 {
+		t.Errorf("got %d failures, want 2:\n%s", got, report)
+	}
+	r.expect("grep -l 'unit has run' records/*/unit.*.log | wc -l", "2")
+
+	r.expect(`git commit -q --allow-empty -m fix; echo "[$($stage)]"`, "[]")
+	r.expect("wc -l <records/failures", "2")
+}
