@@ -17,10 +17,10 @@ GOTEST  := $(GO) test $(COMPILE) -vet=off
 PRECOMPILE := $(GO) list $(COMPILE) -export -test -deps >/dev/null
 
 # Packages are built with the toolchain that go.mod names, so these targets use it whatever Go is installed.
-check check-all lint govulncheck test-release bench-speed bench-cost: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
+check check-all lint govulncheck test-release bench: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test test-long hunt e2e race stress upgrade faults failovers doctors clients life console test-release bench-speed bench-cost
+WITH_PROGRAMS := test test-long hunt e2e race stress upgrade faults failovers doctors clients life console test-release bench
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
@@ -31,7 +31,7 @@ test test-long hunt e2e race stress clients life upgrade: export TMPDIR ?= $(or 
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
 DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|stress|check|clients|life|console|promqltest
-RELEASE := check-all|govulncheck|upgrade|bench[a-z-]*|screenshot|deb rpm image|install|test-packages|release|test-release
+RELEASE := check-all|govulncheck|upgrade|bench|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
 
@@ -248,56 +248,28 @@ install: build ## the files of both packages; an existing configuration is kept:
 test-packages: ## install, crash, upgrade and remove the packages on three machines with systemd (root, Debian)
 	$(AS_ROOT) packaging/test
 
-bench: bench-speed bench-cost ## the figures of docs/benchmarks; both of the following (root)
-
-bench-programs: build
-	$(GO) build -o bin/bench/ ./test/bench/...
-
 MEASURE = $(GOTEST) -count=1 -v -timeout 1h
 
-bench-speed: bench-programs ## rates and latencies; it needs an idle machine
+bench: build ## the figures of docs/benchmarks, within 45 minutes; it needs an idle machine (root)
+	$(GO) build -o bin/bench/ ./test/bench/...
 	bin/bench/faults -rounds 3 -window 2s
-	$(MEASURE) ./test/bench/faults -gateways 400 -rounds 3
-	bin/bench/store
-	bin/bench/ingest -for 3s
-	$(MEASURE) ./test/bench/tsbs -run Measure \
-		-suites devops:100x24,devops:4000x1,iot:100x24,tables:1000000,order:1000x10000,wide:1000x2000,idle:20,mixed:100x5
-	$(MEASURE) ./test/bench/tsbs -run Measure \
-		-suites dashboard:20,year:365,stored:4000,collectors:10000x3000000,fields:2000x150,adhoc:400x10000,return:300x400,return:300x8000
-	$(MEASURE) ./test/bench/tsbs -run Measure -suites lines:100x24,lines:4000x1,influxql:100x24 -influx /usr/bin/influxd
+	$(MEASURE) ./test/bench/faults -gateways 400 -rounds 1
+	bin/bench/store -longest-for 20s
+	$(MEASURE) ./test/bench/tsbs -run Measure -suites devops:100x24,devops:4000x1,tables:1000000
+	$(MEASURE) ./test/bench/tsbs -run Measure -suites dashboard:20,stored:4000,collectors:10000x3000000,adhoc:400x10000
+	$(MEASURE) ./test/bench/tsbs -run Measure -suites lines:4000x1 -influx /usr/bin/influxd
 	$(MEASURE) ./test/bench/age -days 30,365,3650
-	$(MEASURE) ./test/bench/alarms -window 2m
-	bin/bench/consensus -for 3s
-	bin/bench/consensus -for 3s -groups 16
-	bin/bench/consensus -for 3s -flight 1
-	bin/bench/consensus -rounds 3 -lag 10000 -total 2000000
-	bin/bench/consensus -rounds 3 -lag 2000000
+	$(MEASURE) ./test/bench/age -days 1 -sensors 2000 -period 10s
+	$(MEASURE) ./test/bench/churn -series 1000000
+	$(MEASURE) ./test/bench/alarms -window 1m
+	bin/bench/plant -for 3m
+	bin/bench/plant -for 2m -sensors 100000 -backfill
+	bin/bench/arbitrator
 	bin/bench/fleet
-	bin/bench/sites -replica 2 -window 2s
-	bin/bench/sites -replica 2 -vgroups 1000 -event switchover -rows-only
-	bin/bench/copy -state 400 -rounds 1 -window 5s
-	bin/bench/copy -move -state 450 -vgroups 3 -rate 100
-	bin/bench/copy -grow -state 90 -vgroups 6 -window 30s -interval 30
-	bin/bench/backup -million 100 -window 10s
-	bin/bench/pipe -only 'trading day'
-	bin/bench/pipe -only statements
-	bin/bench/pipe -only 'idle hub'
-	$(MEASURE) ./test/bench/churn -series 2000000
-	bin/bench/ingest -rollup -for 65s -rounds 2
-	$(GOTEST) -p 1 -run xxx -bench . ./balance ./internal/sql ./internal/wal ./consensus/core ./vnode ./vnode/block ./vnode/scan ./replication/delta ./node/split/shipper ./node/api/rest
-
-bench-cost: bench-programs ## bytes, memory and slow links; it mostly waits, so other work may run beside it
-	bin/bench/pipe -only 'thin link'
-	bin/bench/arbitrator -writes
-	bin/bench/arbitrator -for 30s
-	bin/bench/line -window 25s
-	bin/bench/ingest -sensors 6h -backfill
-	bin/bench/ingest -sensors 10m -count 100000 -backfill
-	bin/bench/ingest -sensors 65m
 
 $(LINTER): tools/go.mod go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-programs bench-speed bench-cost deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
 .PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf

@@ -51,8 +51,7 @@ var (
 	// latency that no collector notices. The harmless latency is a mean, chosen for a p99 below 100 ms.
 	urgentProfile = rateProfile{initialRate: 7.5e6, step: 1.5e6, harmless: 50 * time.Millisecond, tolerance: 1.5}
 	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency
-	// within 1.5 times the baseline, and p99 rises sooner than the measure that rateLimiter uses
-	// (docs/benchmarks).
+	// within 1.5 times the baseline, and p99 rises sooner than the measure that rateLimiter uses.
 	backgroundProfile = rateProfile{initialRate: minSnapshotRate, step: 0.6e6, tolerance: 1.25}
 )
 

@@ -48,8 +48,7 @@ type writer struct {
 	outage   time.Duration // the longest time without an increase
 }
 
-// TestPowerCut checks that every client resumes and loses no row. It logs the outages for
-// docs/benchmarks/clients.md.
+// TestPowerCut checks that every client resumes and loses no row. With -v it prints the outages.
 func TestPowerCut(t *testing.T) {
 	if _, inside := rig.Inside(); !inside {
 		prereq.Missing(t, "network namespaces need root")

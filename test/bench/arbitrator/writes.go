@@ -20,7 +20,7 @@ func measureWrites(ctx context.Context, r *rig.Rig) error {
 				return err
 			}
 		}
-		for _, perSecond := range []int{0, 1, 10} {
+		for _, perSecond := range []int{1, 10} {
 			if err := measurePhase(ctx, r, mode, perSecond); err != nil {
 				return fmt.Errorf("%s, %d statements a second: %w", mode, perSecond, err)
 			}

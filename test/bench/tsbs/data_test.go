@@ -86,21 +86,6 @@ func cpuTags(host int) []any {
 	}
 }
 
-// sensorData returns devices that report a noisy reading and a counter every second.
-func sensorData(devices, points int) *dataset {
-	return &dataset{
-		name: "m", tablePrefix: "d", tables: devices, points: points, step: second,
-		tags: columns("BINARY(30)", "dev"), fields: []column{{"v", "DOUBLE"}, {"n", "BIGINT"}},
-		tagValues: func(device int) []any { return []any{"d" + strconv.Itoa(device)} },
-		value: func(device, point, field int) float64 {
-			if field == 1 {
-				return float64(point)
-			}
-			return float64(2000+(device*7+point/60)%500+noise(40, device, point)) / 100
-		},
-	}
-}
-
 func join[T any](list []T, separator string, format func(T) string) string {
 	texts := make([]string, len(list))
 	for i, v := range list {

@@ -7,9 +7,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
-	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // plantEpoch is the midnight two days ago, so that the systems treat a plant's data as recent.
@@ -231,83 +228,4 @@ func measureCollectors(t *testing.T, r *report, sizes []int) {
 			}
 		})
 	}
-}
-
-// measureFields writes lines like those of Telegraf's OPC UA input, whose field key is the sensor's name.
-func measureFields(t *testing.T, r *report, sizes []int) {
-	const sharedName, cpuLine, bytesLine = "pair with one field key", "CPU of all hosts per row, µs", "stored bytes per row"
-	sensors, points, many := sizes[0], sizes[1], 10*sizes[0]
-	values := processValues(rand.New(rand.NewPCG(1, 2)), many+points)
-	lines := func(key func(sensor int) string, sensors, from, to int) [][]byte {
-		return lineRequests(sensors, from, to, func(b []byte, s, point int) []byte {
-			return fmt.Appendf(b, `opcua,id=n%d %s=%v,Quality="good" %d`, s, key(s), values[s+point], plantEpoch+point*second)
-		})
-	}
-	measure := func(s *system, key func(sensor int) string) {
-		r.add("first row of each sensor, s", s, s.writeLines(lines(key, sensors, 0, 1), 1).Seconds())
-		s.settle()
-		rest, rows := lines(key, sensors, 1, 1+points), float64(sensors*points)
-		cpu := sum(s.cpuSeconds())
-		r.add("rows/s", s, rows/s.writeLines(rest, 2).Seconds())
-		r.add(cpuLine, s, (s.flush()-cpu)/rows*1e6)
-		r.add(bytesLine, s, s.storedBytes()/(rows+float64(sensors)))
-		s.checkCount("opcua", sensors*(1+points))
-	}
-	ownKey := func(sensor int) string { return fmt.Sprintf("pump%d_flow", sensor) }
-	measure(startPairFrom(t, sharedName, programs.Path(""), "VGROUPS 1"), func(int) string { return "value" })
-	for _, s := range startSystems(t, 1) {
-		measure(s, ownKey)
-	}
-	s := startPair(t, 1)
-	r.add(fmt.Sprintf("first row of each of %d sensors, s", many), s, s.writeLines(lines(ownKey, many, 0, 1), 1).Seconds())
-	s.checkCount("opcua", many)
-}
-
-// measureReturn stops a host, and counts what it is sent afterwards. sizes has the number of series with
-// a history, and the number of seconds that the host misses.
-func measureReturn(t *testing.T, r *report, sizes []int) {
-	const historyPoints, sensors, seenPoints = 50_000, 1000, 31
-	missedPoints := sizes[1]
-	s := startPairFrom(t, pairName, programs.Path(""), nanosecondDatabase+"2")
-	away, stays := s.hosts[0], s.hosts[1] // storedBytes measures the first
-	s.address = stays.HTTP
-	random, values := rand.New(rand.NewPCG(1, 2)), make([]float64, historyPoints+sizes[0])
-	for i := range values {
-		values[i] = random.Float64()
-	}
-	for i := range sizes[0] {
-		history := []metric{newMetric("history", values[i:], "sensor", fmt.Sprint(i))}
-		s.writeRemote([][]byte{remoteRequest(history, 0, historyPoints, plantEpoch-100*day, 10*second)}, 1)
-	}
-	lines := lineRequests(sensors, 0, seenPoints+missedPoints, func(b []byte, sensor, point int) []byte {
-		return fmt.Appendf(b, "plant,sensor=s%d value=%v %d", sensor, 50+float64((point+sensor)%97)/100, plantEpoch+point*second)
-	})
-	s.writeLines(lines[:1], 1)
-	s.flush()
-	s.writeLines(lines[1:seenPoints], 1)
-	away.Stop()
-	storedBefore := s.storedBytes()
-	s.writeLines(lines[seenPoints:], 1)
-	time.Sleep(7 * time.Second) // the next checkpoint truncates the WAL, if it exceeds its limit
-	output := func() float64 {
-		n, err := rig.OutputBytes(stays.Cmd.Process.Pid)
-		s.must(err)
-		return float64(n)
-	}
-	outputBefore, start := output(), time.Now()
-	away.Start()
-	s.awaitReady()
-	sent, elapsed := output()-outputBefore, time.Since(start)
-	r.add("snapshots", s, float64(away.CountLog("snapshot installed")))
-	s.flush()
-	s.checkCount("plant", sensors*(seenPoints+missedPoints))
-	compare := func(with string, bytes float64) {
-		line := "MB sent, against " + with
-		r.add(line, s, sent/1e6)
-		r.add(line, &system{name: "reference"}, bytes/1e6)
-	}
-	compare("the missed rows as stored", s.storedBytes()-storedBefore)
-	compare("the missed rows as line protocol", float64(len(slices.Concat(lines[seenPoints:]...))))
-	compare("all rows as stored", s.storedBytes())
-	r.add("from the host's start until in sync, s", s, elapsed.Seconds())
 }

@@ -13,9 +13,6 @@ const clockTick = 10 * time.Millisecond
 // CPUTime returns the user and system CPU time that a machine's process has used.
 func (r *Rig) CPUTime(name string) (time.Duration, error) { return ProcessCPUTime(r.Pid(name)) }
 
-// OwnCPUTime is like CPUTime, for the calling process.
-func OwnCPUTime() (time.Duration, error) { return ProcessCPUTime(os.Getpid()) }
-
 // ProcessCPUTime is like CPUTime, for any process.
 func ProcessCPUTime(pid int) (time.Duration, error) {
 	path := fmt.Sprintf("/proc/%d/stat", pid)
@@ -34,18 +31,4 @@ func ProcessCPUTime(pid int) (time.Duration, error) {
 		return 0, fmt.Errorf("read processor time in %s: %w", path, err)
 	}
 	return time.Duration(user+system) * clockTick, nil
-}
-
-// StealTime returns the total time for which the hypervisor has kept this virtual machine's CPUs
-// from running.
-func StealTime() (time.Duration, error) {
-	stat, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return 0, fmt.Errorf("read stolen time: %w", err)
-	}
-	var other, stolen int64 // the eighth number; see proc_stat(5)
-	if _, err := fmt.Sscanf(string(stat), "cpu %d %d %d %d %d %d %d %d", &other, &other, &other, &other, &other, &other, &other, &stolen); err != nil {
-		return 0, fmt.Errorf("read stolen time in /proc/stat: %w", err)
-	}
-	return time.Duration(stolen) * clockTick, nil
 }

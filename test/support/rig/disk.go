@@ -43,11 +43,7 @@ func (r *Rig) makeDisk(name string) error {
 	}
 	var err error
 	switch {
-	case name == Arbitrator && r.isolated != "":
-		// A loop device needs kernel threads, which would be delayed by those of the hosts' disks.
-		r.disks[name] = d
-		return memory(d.dir)
-	case name == r.isolated || r.memory:
+	case r.memory:
 		d.memory = r.data(name) + ".memory"
 		d.image = filepath.Join(d.memory, "img")
 		if err = run("mkdir " + d.memory); err == nil {

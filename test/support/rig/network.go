@@ -2,7 +2,6 @@ package rig
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -151,12 +150,6 @@ func (r *Rig) CutLink(from, to string) error {
 	return r.net.filter()
 }
 
-// RestoreLink undoes CutLink for one direction.
-func (r *Rig) RestoreLink(from, to string) error {
-	delete(r.net.links, link{from, to})
-	return r.net.filter()
-}
-
 // BlockPort silently drops all TCP and UDP packets to a port on any machine until Heal is called,
 // like a misconfigured firewall. It also affects open connections.
 func (r *Rig) BlockPort(port int) error {
@@ -213,23 +206,6 @@ func sorted(set map[string]bool) []string {
 	}
 	slices.Sort(names)
 	return names
-}
-
-// WireBytes returns the number of bytes that a machine has sent and received, including headers.
-func (r *Rig) WireBytes(name string) (uint64, error) {
-	out, err := exec.Command("ip", "-n", r.net.namespace(bridgeName), "-s", "-j", "link", "show", "v"+name).Output()
-	if err != nil {
-		return 0, fmt.Errorf("read counters of %s: %w", name, err)
-	}
-	var links []struct {
-		Stats struct {
-			Rx, Tx struct{ Bytes uint64 }
-		} `json:"stats64"`
-	}
-	if err := json.Unmarshal(out, &links); err != nil || len(links) != 1 {
-		return 0, fmt.Errorf("read counters of %s: %w: %s", name, err, out)
-	}
-	return links[0].Stats.Rx.Bytes + links[0].Stats.Tx.Bytes, nil
 }
 
 // dialIn dials from the namespace of a machine.

@@ -29,9 +29,6 @@ func (r *Rig) Start(name string) error {
 	if r.tdengine {
 		argv = r.tdengineCommand(name)
 	}
-	if name == r.isolated {
-		argv = append([]string{"taskset", "--cpu-list", strconv.Itoa(lastProcessor())}, argv...)
-	}
 	argv = r.net.commandIn(name, argv...)
 	log, err := os.OpenFile(r.Log(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -36,7 +36,6 @@ type Rig struct {
 	diskMB     int
 	memory     bool
 	fullBlocks bool
-	isolated   string
 	config     []string
 	flags      []string
 	sites      map[string][]string
@@ -50,15 +49,12 @@ type Options struct {
 	Bin    string // directory of tnode and tarbitrator
 	Spares bool   // add two more data hosts, C and D, which Up does not start
 	Disks  bool   // give each machine its own file system, which can hang, fill up and fail
-	// DiskMB is the size of a data host's disk, for benchmarks. The disk is fully written in
+	// DiskMB is the size of a data host's disk. The disk is fully written in
 	// advance and bypasses the page cache. Zero selects a small disk that is quick to create.
 	DiskMB int
 	Memory bool // keep the disks in memory, so that they never stall
 	// FullBlocks gives every disk the 4 KiB blocks of a real one. Otherwise a small disk has blocks of 1 KiB.
 	FullBlocks bool
-	// Isolated, together with DiskMB, names a machine that gets the last CPU for itself. Its disk
-	// and the arbitrator's are in memory, so they affect the others mainly through the network.
-	Isolated   string
 	LogsOnDisk bool     // put logDir on the machine's own file system, next to the data
 	Config     []string // additional configuration lines for all data hosts
 	Flags      []string // additional flags for the arbitrator
@@ -86,11 +82,19 @@ func New(dir string, o Options) (*Rig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find binaries: %w", err)
 	}
-	r := &Rig{dir: dir, bin: bin, tdengine: o.TDengine, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, fullBlocks: o.FullBlocks, isolated: o.Isolated, config: o.Config, flags: o.Flags, sites: o.Sites, procs: map[string]*process{}, disks: map[string]*disk{}}
-	if r.isolated != "" {
-		if err := avoidLastProcessor(); err != nil {
-			return nil, err
-		}
+	r := &Rig{
+		dir:        dir,
+		bin:        bin,
+		tdengine:   o.TDengine,
+		logsOnDisk: o.LogsOnDisk,
+		diskMB:     o.DiskMB,
+		memory:     o.Memory,
+		fullBlocks: o.FullBlocks,
+		config:     o.Config,
+		flags:      o.Flags,
+		sites:      o.Sites,
+		procs:      map[string]*process{},
+		disks:      map[string]*disk{},
 	}
 	number := int(rigCount.Add(1))
 	if number > maxRigs {

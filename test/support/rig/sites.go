@@ -3,7 +3,6 @@ package rig
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"time"
@@ -38,8 +37,7 @@ type Line struct {
 	MaxPacketBytes int
 
 	Delay time.Duration
-	Kbits int     // bandwidth in kbit/s, with a queue of one second; zero means unlimited
-	Loss  float64 // probability that a packet is lost
+	Kbits int // bandwidth in kbit/s, with a queue of one second; zero means unlimited
 }
 
 // Degrade sends all packets from one machine to the given others over line, until RestoreLines is
@@ -142,7 +140,7 @@ func echoDelayed(tun *os.File, line Line) {
 			continue
 		}
 		now := time.Now()
-		if rand.Float64() < line.Loss || link.Debt(now) > time.Second {
+		if link.Debt(now) > time.Second {
 			continue
 		}
 		if line.Kbits > 0 {

@@ -14,8 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
-// This file measures what a plant costs each host, for the sizing page. A collector sends the readings
-// of all sensors in turn, in requests at equal intervals.
+// A collector sends the readings of all sensors in turn, in requests at equal intervals.
 
 const (
 	sensorInterval  = 10 * time.Second
@@ -106,8 +105,8 @@ func usageOf(r *rig.Rig, names []string) ([]usage, error) {
 	return all, nil
 }
 
-// measureSensors runs a plant for the duration in the flag -sensors. dir is the directory of the rig.
-func (b *bench) measureSensors(ctx context.Context, dir string) error {
+// measure runs a plant for the duration in the flag -for. dir is the directory of the rig.
+func (b *bench) measure(ctx context.Context, dir string) error {
 	c, err := b.rig.Client(b.leader)
 	if err != nil {
 		return err
@@ -118,7 +117,7 @@ func (b *bench) measureSensors(ctx context.Context, dir string) error {
 	}
 	p := &plant{client: c, random: rand.New(rand.NewPCG(1, 1)), values: make([]float64, *sensorCount), clock: time.Now()}
 	if *backfill {
-		p.clock = p.clock.Add(-*sensors - sensorInterval)
+		p.clock = p.clock.Add(-*length - sensorInterval)
 	}
 	if err := p.report(ctx, sensorInterval); err != nil { // creates the tables
 		return err
@@ -137,7 +136,7 @@ func (b *bench) measureSensors(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	for left := *sensors; left > 0; left -= writebackInterval {
+	for left := *length; left > 0; left -= writebackInterval {
 		// The syncs make the result independent of this machine's vm.dirty_expire_centisecs.
 		if err := errors.Join(p.report(ctx, min(left, writebackInterval)), syncDisks(b.rig, names)); err != nil {
 			return err
@@ -147,8 +146,8 @@ func (b *bench) measureSensors(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	days := sensors.Hours() / 24
-	fmt.Printf("%d sensors, each every %v, for %v\n", *sensorCount, sensorInterval, *sensors)
+	days := length.Hours() / 24
+	fmt.Printf("%d sensors, each every %v, for %v\n", *sensorCount, sensorInterval, *length)
 	fmt.Printf("%-12s %14s %16s %20s\n", "", "CPU, s a day", "peak memory, MB", "written, MB a day")
 	for i, role := range []string{"leader", "other", "arbitrator"} {
 		cpu, written := after[i].cpu-before[i].cpu, after[i].writtenBytes-before[i].writtenBytes
