@@ -111,7 +111,7 @@ type PipeMetrics struct {
 	Bytes    int64   `json:"bytes"`         // bytes sent
 	Sent     int64   `json:"sent_rows"`     // sent to the sink
 	Stored   int64   `json:"stored_rows"`   // stored by the sink
-	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them or gets them from their origin
+	Filtered int64   `json:"filtered_rows"` // not sent: they came from the sink, or the pipe does not forward
 	Resynced int64   `json:"resynced_rows"` // the stored rows that came from a resync
 	TooOld   int64   `json:"too_old_rows"`  // older than the sink's KEEP
 	Dropped  int64   `json:"dropped_rows"`  // their table or one of their columns was dropped

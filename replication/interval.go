@@ -18,8 +18,9 @@ const (
 
 	// minConfirmInterval limits how long the log retains entries that the sink already has.
 	minConfirmInterval = 10 * time.Second
-	// maxHeartbeatInterval keeps the sink from assuming after directTimeout that an idle pipe has ended.
-	maxHeartbeatInterval = directTimeout / 6
+	// maxHeartbeatInterval limits the age of the sink's durable record of the last contact. After a restart, the
+	// sink must not take an idle pipe for one that has been silent for an hour.
+	maxHeartbeatInterval = 10 * time.Minute
 )
 
 // linger is the time from the start of one batch to the start of the next, unless that one is full.

@@ -38,7 +38,7 @@ type streamSim struct {
 
 // Each command changes the environment and then runs the stream for=DURATION (default 1s):
 //
-//	run | write | new-master | fail ACT CAUSE | mend | put-back | other-history | third-silent | lack
+//	run | write | new-master | fail ACT CAUSE | mend | put-back | other-history | omitted | lack
 //
 // The output lists every action except waits, successful handshakes and empty confirmations.
 // Consecutive equal lines are collapsed and counted.
@@ -75,7 +75,7 @@ func (s *streamSim) change(t *testing.T, d *datadriven.TestData) {
 		s.stored.Checkpoints[1].Count--
 	case "other-history":
 		s.stored.CheckpointNotInLog = true
-	case "third-silent":
+	case "omitted":
 		s.stored.Checkpoints[0].Omitted = []id.Cluster{3}
 	default:
 		t.Fatalf("unknown command %s", d.Cmd)
@@ -144,7 +144,10 @@ func (s *streamSim) do(e Effect) Event {
 func (s *streamSim) deliver(upto op.Position, vgroups ...int) []op.StreamCheckpoint {
 	for _, i := range vgroups {
 		r := &s.stored.Checkpoints[i]
-		if r.Count, r.Omitted = r.Count+1, s.Omitted; upto.Index > r.Index {
+		if s.Phase == Resetting {
+			r.Omitted = nil
+		}
+		if r.Count++; upto.Index > r.Index {
 			r.Position = upto
 		}
 	}
@@ -210,7 +213,6 @@ func TestResyncBase(t *testing.T) {
 	}{
 		"in sync":                     {func(*Stream) {}, 20},
 		"suspended table":             {func(s *Stream) { s.Suspended = []Suspension{{Table: "t"}} }, 0},
-		"omitted cluster":             {func(s *Stream) { s.Omitted = []id.Cluster{3} }, 0},
 		"skip since the last resync":  {func(s *Stream) { s.lastHandshake.Skips = []meta.Skip{{First: 10, Last: 10}} }, 0},
 		"skip before the last resync": {func(s *Stream) { s.lastHandshake.Skips = []meta.Skip{{First: 5, Last: 9}} }, 20},
 		"unfinished full resync":      {func(s *Stream) { s.Resync.Pass = 1 }, 0},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -26,7 +27,15 @@ var (
 	someStream     = op.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
 	someCheckpoint = op.StreamCheckpoint{Count: 5, Position: op.Position{Index: 6, HLCTime: 7}, Omitted: []id.Cluster{14}, LastDelivery: 8}
 	someRequest    = DeliveryRequest{Database: "d", Group: 3, Delivery: delta.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, ResyncCutoff: 9, Payload: []byte("a\nparcel")}}
+	someResponse   = HandshakeResponse{
+		Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint},
+		OldestRetained: -1, Clock: time.Unix(1, 0).UTC(),
+	}
 )
+
+// fifthResponse is someResponse from release 0.5.0, which also lists the clusters with direct pipes to the sink.
+const fifthResponse = `{"Result":{"Cluster":12,"Origin":12,"Groups":[3],` +
+	`"Receipts":[{"Count":5,"Index":6,"Stamp":7,"Omitted":[14],"Heard":8}],"Direct":[14],"Oldest":-1,"Clock":"1970-01-01T00:00:01Z"}}`
 
 // bodies returns one encoding of each message that another version must be able to read.
 func bodies(t testing.TB) (list [][]byte) {
@@ -36,7 +45,8 @@ func bodies(t testing.TB) (list [][]byte) {
 		}
 	}
 	add(json.Marshal(HandshakeRequest{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: meta.DefaultOptions()}))
-	add(EncodeResponse(HandshakeResponse{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, DirectSources: []id.Cluster{14}, OldestRetained: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add([]byte(fifthResponse), nil)
+	add(EncodeResponse(someResponse, nil))
 	add(someRequest.Encode())
 	add(EncodeResponse(delta.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: delta.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
 	add(EncodeResponse(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
@@ -49,6 +59,13 @@ func bodies(t testing.TB) (list [][]byte) {
 
 func TestWireGolden(t *testing.T) {
 	golden.CheckFormat(t, "wire.golden", append(bytes.Join(bodies(t), []byte("\n")), '\n'))
+}
+
+func TestResponseOfFifthRelease(t *testing.T) {
+	got, err := DecodeResponse[HandshakeResponse]([]byte(fifthResponse))
+	if err != nil || !reflect.DeepEqual(got, someResponse) {
+		t.Errorf("got %+v, %v, want %+v", got, err, someResponse)
+	}
 }
 
 func TestCauses(t *testing.T) {

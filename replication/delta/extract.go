@@ -23,7 +23,7 @@ import (
 //
 //	statement in the log                what the batch gets
 //	INSERT                              its blocks of rows, unchanged (addInsert)
-//	rows from an incoming pipe          its blocks, unless the sink gets them elsewhere (forward)
+//	rows from an incoming pipe          its blocks, unless they have passed through the sink (forward)
 //	either, if refused or a duplicate   nothing, because the rows were not stored here
 //	CREATE, ALTER, DROP, DELETE         the current state of the tables (addNamedTables)
 //
@@ -187,26 +187,18 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 	return true
 }
 
-// forward adds rows that arrived through a pipe, unless the sink already has them or receives them
-// from their origin. A block's path grows with each hop and contains no cluster twice, so
+// forward adds the rows that arrived through a pipe, except those that have passed through the sink.
+// With OwnOnly it adds none. A block's path grows with each hop and contains no cluster twice, so
 // forwarding terminates (P5).
 //
-// The first case that matches decides:
-//
-//	the sink sent the block and may have lost it    fail with fault.ErrGap, which starts a resync
-//	the pipe sends only local writes (OwnOnly)      leave the block out
-//	the block has passed through the sink           leave it out
-//	its origin has no pipe to the sink              send it, with this cluster added to its path
-//	its stored path ends with this cluster          the same, because the origin may expire it first
-//	its origin has such a pipe (Direct)             leave it out, and list the origin in Omitted
+// The sink may also get the rows through other pipes. This cluster cannot know whether those work,
+// and a second copy changes nothing (P2).
 func (x *extraction) forward(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for read := (op.PipedBlock{}); op.DecodePipedBlock(d, &read); {
 		b := read
-		last := len(b.Path) - 1
-		mustForward := last > 0 && b.Path[last] == x.Stream.Source
-		if mustForward {
-			b.Path = b.Path[:last] // the next cluster gets an ordinary path
+		if last := len(b.Path) - 1; last > 0 && b.Path[last] == x.Stream.Source {
+			b.Path = b.Path[:last] // a mark of release 0.5.0; see PipedBlock.Path
 		}
 
 		if x.sinkMayHaveLost(&b) {
@@ -214,16 +206,12 @@ func (x *extraction) forward(d *unpack.Reader) {
 			return
 		}
 
-		switch {
-		case x.OwnOnly, slices.Contains(b.Path, x.Stream.Sink):
-		case mustForward, !slices.Contains(x.Direct, b.Path[0]):
-			b.Path = slices.Concat(b.Path, x.localPath)
-			x.addBlockIfNeeded(x.view.Catalog().TableByID(b.Table), b)
+		if x.OwnOnly || slices.Contains(b.Path, x.Stream.Sink) {
+			x.Filtered += int64(b.Header.Rows)
 			continue
-		case !slices.Contains(x.Omitted, b.Path[0]):
-			x.Omitted = append(x.Omitted, b.Path[0])
 		}
-		x.Filtered += int64(b.Header.Rows)
+		b.Path = slices.Concat(b.Path, x.localPath)
+		x.addBlockIfNeeded(x.view.Catalog().TableByID(b.Table), b)
 	}
 }
 

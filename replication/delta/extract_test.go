@@ -1,10 +1,11 @@
 package delta_test
 
 import (
+	"slices"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -12,39 +13,37 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// The origin and the relay both have a pipe to a third cluster.
-func TestRelayForwardsRowsThatTheOriginExpiresSooner(t *testing.T) {
-	const relayKeep = 30 * 24 * time.Hour
-	for name, c := range map[string]struct {
-		originKeep time.Duration
-		forwarded  int64
-	}{
-		"shorter KEEP":            {relayKeep / 2, 1},
-		"equal KEEP":              {relayKeep, 0},
-		"longer KEEP":             {relayKeep * 2, 0},
-		"origin of release 0.4.0": {0, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			origin, relay := replica.NewSites(t, vnode.Config{Keep: relayKeep})
-			origin.Must(vtest.Exchange(origin, relay))
-			origin.Exec(op.CreateTable{Name: "d", Columns: vtest.CreatePumps.Columns}, vtest.InsertInto("d", 1, 1, 1))
+// firstBlock returns the first block of rows in a batch.
+func firstBlock(t *testing.T, batch *delta.Batch) (b op.PipedBlock) {
+	t.Helper()
+	d := unpack.Checked(op.DecodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes))).Blocks)
+	if !op.DecodePipedBlock(&d, &b) {
+		t.Fatalf("the batch has no block: %v", d.Err())
+	}
+	return b
+}
 
-			stream := origin.Sink(relay).Stream
-			_, err := delta.Deliver(t.Context(), relay, delta.Delivery{
-				Stream:           stream,
-				StreamCheckpoint: relay.StreamCheckpoint(stream),
-				SourceKeep:       c.originKeep,
-				Payload:          extract(origin, relay, func(*delta.Sink) {}).Payloads[0][0].Bytes,
-			}, delta.DeliverOptions{Piped: true, Owns: vtest.OwnsAll})
-			relay.Must(err)
+// Release 0.5.0 ended some paths in the log of a relay with the relay itself.
+func TestMarkOfFifthReleaseIsNotForwarded(t *testing.T) {
+	origin, relay := replica.NewSites(t, vnode.Config{})
+	origin.Exec(op.CreateTable{Name: "d", Columns: vtest.CreatePumps.Columns})
+	origin.Must(vtest.Exchange(origin, relay))
+	origin.Exec(vtest.InsertInto("d", 1, 1, 1))
+	row := firstBlock(t, extract(origin, relay, func(*delta.Sink) {}))
 
-			batch := extract(relay, origin, func(third *delta.Sink) {
-				third.Stream.Sink = relay.Cluster + 1
-				third.Direct = []id.Cluster{origin.Cluster}
-			})
-			if batch.Rows != c.forwarded || batch.Filtered != 1-c.forwarded {
-				t.Errorf("the relay forwards %d rows and omits %d; want %d of 1 forwarded", batch.Rows, batch.Filtered, c.forwarded)
-			}
-		})
+	path, stream := []id.Cluster{origin.Cluster, relay.Cluster}, origin.Sink(relay).Stream
+	checkpoint := relay.StreamCheckpoint(stream)
+	checkpoint.Count++
+	var chain op.BlockChain
+	marked := chain.Append(checkpoint.Append(stream.Key()), relay.Table("d").ID, row.Newest, path, row.Block)
+	_, err := relay.Propose(t.Context(), op.KindDeliver, marked)
+	relay.Must(err)
+
+	toThird := extract(relay, origin, func(third *delta.Sink) { third.Stream.Sink = relay.Cluster + 1 })
+	if got := firstBlock(t, toThird).Path; !slices.Equal(got, path) {
+		t.Errorf("got the path %v, want %v", got, path)
+	}
+	if back := extract(relay, origin, func(*delta.Sink) {}); back.Rows != 0 {
+		t.Errorf("%d rows return to their origin", back.Rows)
 	}
 }

@@ -31,12 +31,6 @@ func (w *world) settle() {
 		c.needsResync = false
 	}
 	w.quiesce()
-	if w.model.disturbed && len(w.clusters) > 2 { // a stream relies on a third cluster for an hour
-		for range 2 {
-			w.now += 35 * time.Minute
-			w.quiesce()
-		}
-	}
 	if len(w.hub.databases) > 0 {
 		w.checkStar()
 	} else {

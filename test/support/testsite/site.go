@@ -182,3 +182,27 @@ func Converge(t *testing.T, a, b *Site, db string, rows int) {
 		return failed == nil && err == nil && x == y && x.Rows == uint64(rows), fmt.Sprint(x, failed, y, err)
 	})
 }
+
+// JoinTriangle connects a and b by the pipes twin, and each of them to c by a pipe office. There must be
+// one database, with one vgroup. JoinTriangle returns when the resyncs that new pipes cause have ended, and the
+// last handshake of b has seen that state of c.
+func JoinTriangle(t *testing.T, a, b, c *Site) {
+	t.Helper()
+	create := func(source *Site, name string, sink *Site) {
+		source.Run(t, "CREATE PIPE "+name+" WITH SINK ('sink.node-urls'='"+sink.HTTP+"')")
+		source.AwaitRows(t, ShowStreams, "pipe="+name, "status=RUNNING", "current="+Positive)
+	}
+	create(a, "twin", b)
+	create(a, "office", c)
+	create(b, "twin", a)
+	create(b, "office", c)
+
+	// A sink requests a resync by clearing its position, which the stream sees only at its next handshake.
+	for sink, streams := range map[*Site]int{a: 1, b: 1, c: 2} {
+		sink.Await(t, "SHOW REPLICATION SOURCES", "a position for each stream", func(l Listing) bool {
+			return len(l.Where("current="+Positive)) == streams
+		})
+	}
+	b.Run(t, "STOP PIPE office", "START PIPE office")
+	Settle(t, a, b)
+}
