@@ -57,5 +57,5 @@
 //   - P8. No write waits for another cluster.
 //   - P9. Rows that are too old, dropped or skipped are counted.
 //   - P10. If writes stop and the links work, clusters that replicate in both directions converge to
-//     equal checksums.
+//     equal checksums. The tags and definition of a series that has expired at any of them are exempt.
 package replication

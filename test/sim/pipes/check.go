@@ -137,8 +137,7 @@ func (w *world) check() {
 		c.checkAbsent(all[c])
 		for _, o := range w.clusters {
 			if connected = connected && c.joinedWith(o, tagTime); c != o && c.mirrors(o, tagTime) {
-				gone := w.expiredBetween(c, o, all)
-				c.checkEqual(o, all[c].without(gone), all[o].without(gone))
+				c.checkEqual(o, w.model.withoutExpired(all[c]), w.model.withoutExpired(all[o]))
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -72,29 +71,15 @@ func (c *cluster) mustHave(x *write) bool {
 	return c.keeps(x.time) && !c.w.model.disturbed && (inLog || c.had[x.value])
 }
 
-// expiredBetween returns the expired series that a or b lacks, or a third cluster on which one of
-// them depends for the data of the other.
-func (w *world) expiredBetween(a, b *cluster, all map[*cluster]contents) (gone []table) {
-	direct := a.pipeTo(b) != nil && b.pipeTo(a) != nil
-	for _, c := range w.clusters {
-		relays := !direct && (c.pipeTo(a) != nil || c.pipeTo(b) != nil)
-		if c != a && c != b && !relays {
-			continue
-		}
-		for t := range w.model.expired {
-			if all[c].tables[t] == "" {
-				gone = append(gone, t)
-			}
-		}
-	}
-	return gone
-}
-
-// without returns c without the definitions and tags of some tables. Their rows stay.
-func (c contents) without(gone []table) contents {
+// withoutExpired returns c without the definitions and tags of the series that have expired in any
+// cluster. Clusters need not agree on those. The rows of such a series stay.
+func (m *model) withoutExpired(c contents) contents {
 	c.tables, c.values = maps.Clone(c.tables), maps.Clone(c.values)
-	maps.DeleteFunc(c.tables, func(t table, _ string) bool { return slices.Contains(gone, t) })
-	maps.DeleteFunc(c.values, func(at place, _ int) bool { return at.time == tagTime && slices.Contains(gone, at.table) })
+	maps.DeleteFunc(c.tables, func(t table, _ string) bool { return m.expired[t] })
+	maps.DeleteFunc(c.values, func(at place, _ int) bool { return at.time == tagTime && m.expired[at.table] })
+	if len(m.expired) > 0 {
+		c.checksum.Definitions = 0 // it covers the tags of every series that has rows
+	}
 	return c
 }
 
