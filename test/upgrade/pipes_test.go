@@ -90,7 +90,8 @@ func upgradeSite(t *testing.T, s *testsite.Site, version string) {
 	s.Boot(t)
 }
 
-// upgradeOmittedRows upgrades a relay or its sink, after release 0.5.0 has left the rows of a to the stopped pipe of a.
+// upgradeOmittedRows upgrades a relay or its sink, after the relay has left out the rows of a. Only releases up to
+// 0.5.0 do that, so this test and upgradeMarkedRows end with the upgrade from 0.5.0.
 func upgradeOmittedRows(t *testing.T, before, now string, relayFirst bool) {
 	a, b, c := newTriangle(t, before, "30d")
 	a.Write(t, "d", 0, 100)
