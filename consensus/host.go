@@ -73,6 +73,7 @@ type Host struct {
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
 	diskSlow  atomic.Bool               // Machine.DiskSlow at the last tick
+	awaits    atomic.Bool               // Machine.AwaitsPeers at the last tick
 	placement atomic.Pointer[Placement] // nil until Place is called
 	changed   loop.Signal               // notified when a role, a leader or an arbitrator state changes
 
@@ -134,8 +135,14 @@ func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
 // Withdraw sets the groups that must continue without this host. See [core.Withdraw]. It does not block.
 func (h *Host) Withdraw(groups []id.Group) { h.inbox.put(core.Withdraw{Groups: groups}) }
 
-// PowerLost reports that the machine has lost power. See [core.PowerLost]. It does not block.
-func (h *Host) PowerLost(wait time.Duration) { h.inbox.put(core.PowerLost{Wait: wait}) }
+// PowerLost reports that the machine has lost power. See [core.PowerLost]. Call it before Run.
+func (h *Host) PowerLost(wait time.Duration) {
+	h.awaits.Store(true)
+	h.inbox.put(core.PowerLost{Wait: wait})
+}
+
+// AwaitsPeers reports whether the wait of PowerLost is still to come or in progress. See [core.Machine.AwaitsPeers].
+func (h *Host) AwaitsPeers() bool { return h.awaits.Load() }
 
 // EndPeerWait ends the wait of PowerLost for one group. It does not block.
 func (h *Host) EndPeerWait(g id.Group) { h.inbox.put(core.EndPeerWait{Group: g}) }
@@ -334,6 +341,7 @@ func (h *Host) report(r core.Report) {
 func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
 	h.diskSlow.Store(h.machine.DiskSlow())
+	h.awaits.Store(h.machine.AwaitsPeers())
 	h.transfers.addTo(statuses)
 
 	h.shared.Lock()

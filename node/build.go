@@ -125,10 +125,6 @@ func (n *Node) build() {
 	n.net.Handle(history.Method.Serve(n.history.Serve))
 }
 
-// powerCutWait is how long a host waits for the other one after a power cut (R58). It allows for
-// servers whose self-tests differ by that much, and is the longest outage if only one returns.
-const powerCutWait = 2 * time.Minute
-
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -142,8 +141,8 @@ type Node struct {
 	storage  mounts.Storage // of the data directory, at the start
 	lastExit attempt.Exit   // of the previous process
 
-	// awaitsPeer is true if this process followed a power cut, unless shutDown has found the wait of R58 over.
-	awaitsPeer bool
+	// pastPowerCut is true once it is known that no power cut preceded this start, or that the wait of R58 is over.
+	pastPowerCut atomic.Bool
 
 	pause loop.Waker // tnode recover on another host needs this one to stop
 
@@ -250,7 +249,7 @@ func (n *Node) open() error {
 	if n.lastExit, err = attempt.WatchCrashes(c.DataDir); err != nil {
 		n.log.Info("crash detection is limited; a job that crashes this host may be parked late or not at all", "err", err)
 	}
-	n.awaitsPeer = n.lastExit.LostPower
+	n.pastPowerCut.Store(!n.lastExit.LostPower)
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
 		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
@@ -294,7 +293,7 @@ func (n *Node) close() {
 		}
 	}
 	if n.record != nil {
-		if err := attempt.StopWatchingCrashes(n.config.DataDir, n.awaitsPeer); err != nil {
+		if err := attempt.StopWatchingCrashes(n.config.DataDir, !n.pastPowerCut.Load()); err != nil {
 			n.log.Info("removing the crash file failed", "err", err)
 		}
 		_ = n.record.Close() // it only unlocks
@@ -339,6 +338,7 @@ func (n *Node) start() error {
 	n.components.start("clock", n.clock.Run)
 	n.components.start("clock guard", n.clockGuard.Run)
 	n.components.start("groups", n.groups.Run)
+	n.components.start("power cut", n.watchPeerWait)
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("logins", n.logins.run)
@@ -430,10 +430,8 @@ func (n *Node) serve(ctx context.Context) error {
 // stops the network first instead, so that other hosts take over at once even if the rest is slow
 // to stop.
 func (n *Node) shutDown(ctx context.Context) {
-	if n.awaitsPeer {
-		statuses := n.groups.Statuses() // none before the replicas are attached
-		n.awaitsPeer = len(statuses) == 0 || slices.ContainsFunc(statuses, func(s consensus.Status) bool { return s.PeerWait > 0 })
-	}
+	// The operator may end the wait after a power cut with a restart, as the status advises. Any other stop leaves it in force.
+	endsWait := ctx.Err() != nil && n.host != nil && n.host.RestartEndsPeerWait()
 
 	if ctx.Err() == nil {
 		n.components.stopOnly("network")
@@ -445,6 +443,9 @@ func (n *Node) shutDown(ctx context.Context) {
 		n.lagTracker.Warn(n.log, n.nameOf)
 	}
 	n.components.stop()
+	if endsWait {
+		n.forgetPowerCut()
+	}
 	n.close()
 	n.log.Info("stopped")
 }

@@ -45,7 +45,6 @@ type election struct {
 	tie        tie            // a split vote that this replica will retry early
 	takeover   takeover       // an attempt to replace a leader whose disk hangs
 	lastMove   lastMove       // backoff for moving the group to a better host
-	awaitsPeer bool           // it has known no leader since it was attached; see Machine.peerWait
 
 	// leaderHeardAt is the time of the last Raft message from the current or the previous leader.
 	leaderHeardAt time.Duration

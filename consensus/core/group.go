@@ -156,7 +156,6 @@ func (m *Machine) attach(e Attach) {
 	s := states[at]
 	rec, err := decodeRecord(s.Meta)
 	g := &group{id: gid, self: rec.self, formed: rec.formed, ahead: rec.ahead, conf: rec.conf, terms: rec.terms}
-	g.election.awaitsPeer = !rec.ahead && rec.conf.hasWitness()
 	if err != nil {
 		m.add(g)
 		m.fail(g, fmt.Errorf("read the record of group %d: %w", gid, err))
@@ -237,6 +236,8 @@ func (m *Machine) form(g *group) {
 // drop stops a replica and deletes its log. It also accepts a group that was never attached, so
 // that a host that crashed during a drop can resume it at the next start.
 func (m *Machine) drop(gid id.Group) {
+	m.endPeerWait(gid)
+
 	g := m.groups[gid]
 	if g == nil {
 		m.out.ops = append(m.out.ops, wal.Op{Group: gid, Drop: true})

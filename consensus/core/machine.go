@@ -52,17 +52,17 @@ type Machine struct {
 	speed        diskSpeed      // whether the disk is slow (R51)
 	withdrawn    []id.Group     // the last Withdraw (R52)
 
-	uncommitted   uint64        // bytes proposed here and not committed yet, all groups
-	pulseAt       time.Duration // when idle arbitrators are next sent the commit indexes
-	secondAt      time.Duration // next once-a-second work
-	peerWaitUntil time.Duration // end of the wait after a power cut; zero if there was none (R58)
-	stopping      bool          // the host is shutting down: it refuses proposals and transfers its groups
-	sites         sites         // the placement of the data hosts
-	enrolments    []enrolment   // requests that an arbitrator has not answered
-	healthChecks  []*pendingCheck
-	attempts      uint64          // number of Fetch effects emitted
-	pins          []snapshotPin   // snapshot pins of all groups
-	failovers     failoverTracker // leader changes that are still being reported
+	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
+	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
+	secondAt     time.Duration // next once-a-second work
+	peerWait     peerWait      // for the other hosts after a power cut (R58)
+	stopping     bool          // the host is shutting down: it refuses proposals and transfers its groups
+	sites        sites         // the placement of the data hosts
+	enrolments   []enrolment   // requests that an arbitrator has not answered
+	healthChecks []*pendingCheck
+	attempts     uint64          // number of Fetch effects emitted
+	pins         []snapshotPin   // snapshot pins of all groups
+	failovers    failoverTracker // leader changes that are still being reported
 }
 
 // NewMachine returns a machine without groups; Attach and Create add them.
@@ -157,9 +157,9 @@ func (m *Machine) handle(e Event) {
 	case Attach:
 		m.attach(e)
 	case PowerLost:
-		m.peerWaitUntil = m.now + e.Wait
+		m.powerLost(e)
 	case EndPeerWait:
-		m.withGroup(e.Group, func(g *group) { g.election.awaitsPeer = false })
+		m.withGroup(e.Group, func(g *group) { m.endPeerWait(g.id) })
 	case Sync:
 		m.out.mustSync = true
 	case Form:

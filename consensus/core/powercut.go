@@ -17,6 +17,9 @@ import (
 // refuses its vote to a shorter log. A replica that is attached after a power cut therefore ignores
 // the arbitrator's pre-vote for a while, so that it can win only with the other data voters.
 //
+// The time counts from the first pre-vote that this host ignores. Until then the network may be down, as
+// behind a switch that boots more slowly than the servers, and the other host has had no chance to respond.
+//
 // The replica stops waiting as soon as it knows a leader, and does not wait at all if it had
 // recorded that the other data voters were behind (group.ahead).
 //
@@ -24,7 +27,8 @@ import (
 
 type (
 	// PowerLost reports that the disk may have lost synced writes before this Machine was started.
-	// Until Wait has passed, the attached replicas need the other data voters to become leader.
+	// The replicas that are in the WAL need the other data voters to become leader, until the
+	// arbitrator has offered its vote for the time Wait.
 	PowerLost struct{ Wait time.Duration }
 
 	// EndPeerWait ends the wait of PowerLost for one group, whose other data voters cannot vote.
@@ -34,18 +38,58 @@ type (
 func (PowerLost) event()   {}
 func (EndPeerWait) event() {}
 
-// peerWait returns how much longer g ignores the arbitrator's pre-vote, or zero.
-func (m *Machine) peerWait(g *group) time.Duration {
-	if !g.election.awaitsPeer || g.fault != nil {
-		return 0
-	}
-	return max(0, m.peerWaitUntil-m.now)
+// peerWait is the wait after a power cut. The zero value means that there was none.
+//
+// Invariant: only PowerLost adds to groups. A replica that is reopened months later therefore does not wait again.
+type peerWait struct {
+	groups map[id.Group]bool // the replicas that have known no leader since the power cut, attached or not
+	length time.Duration
+	until  time.Duration // zero until a pre-vote is ignored
 }
 
-// ignoresPreVote reports whether to drop the response r to a pre-vote. The arbitrator's rejection is
-// kept, because it may carry a term that this replica has forgotten.
-func (m *Machine) ignoresPreVote(g *group, sender Member, r *raftpb.Message) bool {
-	return sender.Witness && !r.GetReject() && m.peerWait(g) > 0
+// powerLost makes the replicas in the WAL wait.
+func (m *Machine) powerLost(e PowerLost) {
+	m.peerWait = peerWait{groups: map[id.Group]bool{}, length: e.Wait}
+	for _, s := range m.reader.Groups() {
+		// A replica whose record is invalid never runs (attach).
+		if rec, err := decodeRecord(s.Meta); err == nil && !rec.ahead && rec.conf.hasWitness() {
+			m.peerWait.groups[s.Group] = true
+		}
+	}
+}
+
+// endPeerWait permanently ends the wait of one group.
+func (m *Machine) endPeerWait(g id.Group) { delete(m.peerWait.groups, g) }
+
+// AwaitsPeers reports whether a replica waits after a power cut, or will do so once it is attached and
+// reaches the arbitrator. After PowerLost, the result changes only from true to false.
+func (m *Machine) AwaitsPeers() bool {
+	w := &m.peerWait
+	expired := w.until != 0 && m.now >= w.until
+	return len(w.groups) > 0 && !expired
+}
+
+// peerWaitLeft returns how much longer g ignores the arbitrator's pre-vote. It is zero until the time has
+// begun to count, because the wait is then not what keeps g from having a leader.
+func (m *Machine) peerWaitLeft(g *group) time.Duration {
+	if !m.peerWait.groups[g.id] || g.fault != nil {
+		return 0
+	}
+	return max(0, m.peerWait.until-m.now)
+}
+
+// ignorePreVote reports whether to drop the response r to a pre-vote. The first one that it drops starts
+// the time of the wait. The arbitrator's rejection is kept, because it may carry a term that this replica has forgotten.
+func (m *Machine) ignorePreVote(g *group, sender Member, r *raftpb.Message) bool {
+	w := &m.peerWait
+	if !sender.Witness || r.GetReject() || !w.groups[g.id] {
+		return false
+	}
+
+	if w.until == 0 {
+		w.until = m.now + w.length
+	}
+	return m.now < w.until
 }
 
 // recordAhead updates g.ahead. The change is written no later than the next entries.

@@ -205,7 +205,7 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 	m.recordLeader(g)
 	if lead != 0 {
 		// The wait after a power cut ends with the first leader, so that it delays no later failover (R58).
-		g.election.awaitsPeer = false
+		m.endPeerWait(g.id)
 		m.recordAhead(g, g.ahead && lead == g.self)
 	}
 

@@ -174,7 +174,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	case raftpb.MsgVote:
 		m.detectSplitVote(g, r)
 	case raftpb.MsgPreVoteResp:
-		if m.ignoresPreVote(g, sender, r) {
+		if m.ignorePreVote(g, sender, r) {
 			return
 		}
 	case raftpb.MsgPreVote, raftpb.MsgVoteResp:

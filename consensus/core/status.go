@@ -91,7 +91,7 @@ func (m *Machine) status(g *group) Status {
 	s.Changing = g.conf.joint()
 	if g.leader == 0 {
 		s.Leaderless = m.now - g.leaderSince
-		s.PeerWait = m.peerWait(g)
+		s.PeerWait = m.peerWaitLeft(g)
 	}
 
 	if g.leading() {

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -480,6 +481,16 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 	case "ignore-flushes": // the disk keeps all further writes in its cache
 		a := cl.host(name())
 		a.cached = len(a.written)
+	case "reopen": // the replica fails, and its host attaches it again
+		a := cl.host(name())
+		a.inbox = append(a.inbox, Failed{Group: group, Err: errors.New("too many open files")})
+		cl.settle()
+		a.list.reopen(a.log.Groups()[0].Checkpoint)
+		a.inbox = append(a.inbox, Attach{Group: group, Applied: a.list.at})
+		cl.settle()
+	case "wait": // print the state of the wait after a power cut
+		m := cl.host(name()).m
+		fmt.Fprintf(&cl.log, "awaits peers: %t, left: %v\n", m.AwaitsPeers(), m.Status()[0].PeerWait.Round(10*time.Second))
 	case "end-wait":
 		a := cl.host(name())
 		a.inbox = append(a.inbox, EndPeerWait{Group: group})

@@ -131,6 +131,7 @@ type Groups interface {
 	Changed() <-chan struct{}
 	History() consensus.History
 	Place(p consensus.Placement)
+	AwaitsPeers() bool
 	EndPeerWait(g id.Group)
 	ThrottleWork(ctx context.Context, workBytes, sentBytes int) error
 }

@@ -140,6 +140,66 @@ func TestRebootDoesNotEndTheWait(t *testing.T) {
 	checkSameDigests(t, c, a, b, uint64(rows))
 }
 
+// Only the restart that the alarm advises ends the wait.
+func TestFailedStartDoesNotEndTheWait(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	rows := insertAndCutPower(t, c, arb, a, b)
+	loseEntries(t, a, 20)
+
+	// The WAL cannot be opened.
+	obstacle := filepath.Join(a.Dir, "data", "wal", "other"+wal.SegmentSuffix)
+	if err := os.WriteFile(obstacle, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	a.ExpectStartFailure("a foreign file in the WAL", "not a valid segment name")
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+
+	// The network is still down, and the operator restarts the service.
+	starts := a.CountLog("msg=serving")
+	a.Start()
+	await(t, "the host has started", func() bool { return a.CountLog("msg=serving") > starts })
+	a.Stop()
+
+	// The process crashes during the wait.
+	arb.Start()
+	a.Start()
+	awaitPeerWait(t, a)
+	a.StopWith(syscall.SIGKILL)
+
+	a.Start()
+	awaitPeerWait(t, a)
+	b.Start()
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(rows))
+}
+
+// Once the pair has served again, a host that crashes does not wait. The wait would outlast every wait of this test.
+func TestWaitEndsForGood(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	rows := insertAndCutPower(t, c, arb, a, b)
+	for _, p := range []*process{arb, a, b} {
+		p.Start()
+	}
+	awaitInSync(t, c)
+	await(t, "the host has recorded the end of the wait", func() bool {
+		content, _ := os.ReadFile(filepath.Join(b.Dir, "data", "crash"))
+		return len(content) > 0 && content[0] != '!'
+	})
+
+	// Neither host may continue without the other, or b would not wait anyway.
+	awaitIdle(t, c)
+	a.Freeze()
+	b.StopWith(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
+	b.Start()
+	programs.AwaitServing(t, b)
+	insertRows(t, dial(t, b), rows, rows+1)
+}
+
 // The alarm advises a restart of the service.
 func TestRestartEndsTheWait(t *testing.T) {
 	t.Parallel()

@@ -14,6 +14,7 @@ const peerWait = 8 * sec
 func powerCutScenarios() []scenario {
 	return []scenario{
 		{"power-cut", powerCutWithBadDisk},
+		{"power-cut-late-network", powerCutWithLateNetwork},
 		{"power-cut-one-returns", pair(onlyOneHostReturns)},
 		{"power-cut-while-alone", pair(powerCutWhileAlone)},
 	}
@@ -35,34 +36,10 @@ func (cl *cluster) cutPower() {
 	}
 }
 
-// powerCutWithBadDisk cuts the power of a pair that is in sync. The disk of one host loses its last synced
-// writes, or garbles its last page. The machines return in any order within the wait. The ordinary
-// checks (I2, I3 and the registers) then find any acknowledged write that is lost.
+// powerCutWithBadDisk boots the machines in any order within the wait. The ordinary checks (I2, I3
+// and the registers) then find any acknowledged write that is lost.
 func powerCutWithBadDisk(cl *cluster) {
-	cl.setUp(2, 1+cl.pick(3))
-	if cl.chance(0.5) { // an earlier outage must leave no mark that skips the wait
-		away := cl.hosts[cl.pick(2)]
-		cl.crash(away)
-		cl.run(cl.between(500*ms, 3*sec))
-		away.start()
-		cl.wantArbitratorIdle(8 * sec)
-	}
-	cl.run(cl.between(0, 6*sec))
-	cl.wantArbitratorIdle(8 * sec)
-
-	n := cl.pick(2)
-	bad, intact := cl.hosts[n], cl.hosts[1-n]
-	canVote := true
-	if cl.chance(0.7) {
-		flushed := bad.backup()
-		cl.run(cl.between(0, 200*ms))
-		cl.cutPower()
-		flushed.dir = bad.dir.clone() // only the log and the state machines are affected
-		bad.restore(flushed)
-	} else {
-		cl.cutPower()
-		canVote = bad.garbleLastPage()
-	}
+	bad, intact, canVote := cl.cutPowerWithBadDisk()
 
 	// Half of the runs boot all machines together.
 	spread := peerWait - sec
@@ -75,7 +52,68 @@ func powerCutWithBadDisk(cl *cluster) {
 		cl.after(cl.between(0, spread), bad.reboot)
 	}
 	cl.run(spread + 200*ms)
+	cl.wantServiceAfterPowerCut(bad, intact, canVote)
+}
 
+// powerCutWithLateNetwork boots the machines behind a switch that may need much longer than the wait.
+// Its ports then start to forward in any order within the wait.
+func powerCutWithLateNetwork(cl *cluster) {
+	bad, intact, canVote := cl.cutPowerWithBadDisk()
+	for _, b := range cl.net.boxes {
+		cl.isolate(b)
+	}
+	cl.arb().start()
+	intact.reboot()
+	if canVote {
+		bad.reboot()
+	}
+	cl.run(cl.between(peerWait/2, 2*peerWait))
+
+	var forwarding []*box
+	for _, i := range cl.rng.Perm(len(cl.net.boxes)) {
+		cl.run(cl.between(0, peerWait-sec))
+		port := cl.net.boxes[i]
+		for _, other := range forwarding {
+			cl.net.healBoth(port, other)
+		}
+		forwarding = append(forwarding, port)
+	}
+	cl.run(200 * ms)
+	cl.wantServiceAfterPowerCut(bad, intact, canVote)
+}
+
+// cutPowerWithBadDisk sets up a pair, and cuts the power while it is in sync. The disk of the host bad loses
+// its last synced writes, or garbles its last page. canVote reports whether the replicas there can still start.
+func (cl *cluster) cutPowerWithBadDisk() (bad, intact *host, canVote bool) {
+	cl.setUp(2, 1+cl.pick(3))
+	if cl.chance(0.5) { // an earlier outage must leave no mark that skips the wait
+		away := cl.hosts[cl.pick(2)]
+		cl.crash(away)
+		cl.run(cl.between(500*ms, 3*sec))
+		away.start()
+		cl.wantArbitratorIdle(8 * sec)
+	}
+	cl.run(cl.between(0, 6*sec))
+	cl.wantArbitratorIdle(8 * sec)
+
+	n := cl.pick(2)
+	bad, intact = cl.hosts[n], cl.hosts[1-n]
+	canVote = true
+	if cl.chance(0.7) {
+		flushed := bad.backup()
+		cl.run(cl.between(0, 200*ms))
+		cl.cutPower()
+		flushed.dir = bad.dir.clone() // only the log and the state machines are affected
+		bad.restore(flushed)
+	} else {
+		cl.cutPower()
+		canVote = bad.garbleLastPage()
+	}
+	return bad, intact, canVote
+}
+
+// wantServiceAfterPowerCut checks the results of cutPowerWithBadDisk, once all machines are back and connected.
+func (cl *cluster) wantServiceAfterPowerCut(bad, intact *host, canVote bool) {
 	// The shell learns from the other host's reports that its replicas cannot vote.
 	if !canVote || bad.dir.stale {
 		for _, g := range cl.groups {
@@ -116,12 +154,15 @@ func (h *host) garbleLastPage() (canVote bool) {
 	return true
 }
 
-// onlyOneHostReturns checks that the wait ends.
+// onlyOneHostReturns checks that the wait ends, and that it counts from the return of the arbitrator.
 func onlyOneHostReturns(cl *cluster) {
 	cl.run(cl.between(0, sec))
 	cl.cutPower()
-	cl.arb().start()
 	cl.hosts[cl.pick(2)].reboot()
+	if cl.chance(0.5) {
+		cl.run(cl.between(0, 2*peerWait))
+	}
+	cl.arb().start()
 	cl.wantNoAcks(peerWait - 100*ms)
 	cl.wantService(3 * sec)
 }

@@ -16,8 +16,15 @@ import (
 // "crash" exists while a host runs. Its first line is the machine's state at the start, and the Go
 // runtime appends its report of a panic or a fatal error. The kernel's OOM killer leaves no report,
 // but raises a counter. The file is only evidence, and the host starts without it.
+//
+// A process that follows a power cut passes that fact on to the next process, until it calls ForgetPowerCut.
+// Otherwise a start that fails would make the next one look like an ordinary restart.
 
-const crashFileName = "crash"
+const (
+	crashFileName = "crash"
+	// powerCutMark precedes the boot ID in the file while a power cut is passed on.
+	powerCutMark = "!"
+)
 
 // machineState is the ID of a boot of the machine, and the number of OOM kills since then.
 type machineState struct{ bootID, oomKills string }
@@ -25,7 +32,7 @@ type machineState struct{ bootID, oomKills string }
 // An Exit describes how a process has ended. It is zero after an orderly stop or a kill -9.
 type Exit struct {
 	Crashed   bool // it has panicked, or was killed for lack of memory
-	LostPower bool // it has not stopped in order, and the machine has restarted since
+	LostPower bool // the machine has restarted without an orderly stop, and no process has called ForgetPowerCut since
 }
 
 // WatchCrashes returns how the previous process in dataDir has ended, and collects the evidence
@@ -40,19 +47,34 @@ func WatchCrashes(dataDir string) (Exit, error) {
 		previous = parseExit(string(content), now)
 	}
 
-	// The file is synced, because power that has just returned often fails again.
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	mark := ""
+	if previous.LostPower {
+		mark = powerCutMark
+	}
+	return previous, errors.Join(stateErr, writeCrashFile(dataDir, mark, now))
+}
+
+// ForgetPowerCut keeps the next process from getting Exit.LostPower, unless the machine restarts again.
+func ForgetPowerCut(dataDir string) error {
+	now, stateErr := readMachineState()
+	return errors.Join(stateErr, writeCrashFile(dataDir, "", now))
+}
+
+// writeCrashFile replaces the content of the file, and directs the runtime's report there. It syncs
+// the file, because power that has just returned often fails again.
+func writeCrashFile(dataDir, mark string, now machineState) error {
+	f, err := os.OpenFile(filepath.Join(dataDir, crashFileName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return previous, err
+		return err
 	}
 	defer f.Close()
-	_, err = fmt.Fprintln(f, now.bootID, now.oomKills)
-	syncErr := errors.Join(f.Sync(), checkfile.SyncDir(dataDir))
-	return previous, errors.Join(err, syncErr, stateErr, debug.SetCrashOutput(f, debug.CrashOptions{}))
+
+	_, err = fmt.Fprintln(f, mark+now.bootID, now.oomKills)
+	return errors.Join(err, f.Sync(), checkfile.SyncDir(dataDir), debug.SetCrashOutput(f, debug.CrashOptions{}))
 }
 
 // StopWatchingCrashes records an orderly end of the process. If the host is still dealing with a power cut,
-// the file stays, so that a start after another reboot also gets Exit.LostPower.
+// the file stays, so that the next start, or one after another reboot, also gets Exit.LostPower.
 func StopWatchingCrashes(dataDir string, afterPowerCut bool) error {
 	err := debug.SetCrashOutput(nil, debug.CrashOptions{})
 	if afterPowerCut {
@@ -64,9 +86,10 @@ func StopWatchingCrashes(dataDir string, afterPowerCut bool) error {
 // parseExit interprets the content of the file.
 func parseExit(content string, now machineState) Exit {
 	header, report, _ := strings.Cut(content, "\n")
+	header, passedOn := strings.CutPrefix(header, powerCutMark)
 	bootID, oomKills, _ := strings.Cut(header, " ")
 	killedForMemory := bootID == now.bootID && oomKills != now.oomKills
-	return Exit{Crashed: report != "" || killedForMemory, LostPower: bootID != now.bootID}
+	return Exit{Crashed: report != "" || killedForMemory, LostPower: passedOn || bootID != now.bootID}
 }
 
 func readMachineState() (machineState, error) {
