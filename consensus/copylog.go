@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -35,12 +36,34 @@ func (h *Host) CopyLog(g id.Group, dir string) (err error) {
 	}
 	defer func() { err = errors.Join(err, to.Close()) }() // Close syncs
 
-	for start := (&wal.Position{Index: after}); after < last; start = nil {
-		entries, err := h.wal.Entries(g, after+1, last+1, copyLogBytes)
+	return copyEntries(to, h.wal, wal.Op{Group: g, Start: &wal.Position{Index: after}}, last)
+}
+
+// CopyGroup replaces the group of s in to with its state in from, except for the entries that its checkpoint covers.
+// The caller must sync to. A crash may leave any part of the group there.
+func CopyGroup(to *wal.Log, from core.LogReader, s wal.GroupState) (err error) {
+	start := wal.Position{Index: max(s.Checkpoint, s.Start.Index)}
+	if start.Term, err = from.Term(s.Group, start.Index); err != nil {
+		return err
+	}
+	if err := to.Append([]wal.Op{{Group: s.Group, Drop: true}}); err != nil {
+		return err
+	}
+	return copyEntries(to, from, wal.Op{Group: s.Group, Start: &start, Hard: &s.Hard, Meta: s.Meta, Checkpoint: s.Checkpoint}, s.Last.Index)
+}
+
+// copyEntries appends first, and then the entries of its group in (first.Start, last].
+func copyEntries(to *wal.Log, from core.LogReader, first wal.Op, last id.Index) error {
+	if err := to.Append([]wal.Op{first}); err != nil {
+		return err
+	}
+
+	for after := first.Start.Index; after < last; {
+		entries, err := from.Entries(first.Group, after+1, last+1, copyLogBytes)
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(to.Append([]wal.Op{{Group: g, Start: start, Entries: entries}}), to.Flush()); err != nil {
+		if err := errors.Join(to.Append([]wal.Op{{Group: first.Group, Entries: entries}}), to.Flush()); err != nil {
 			return err
 		}
 		after += id.Index(len(entries))

@@ -159,6 +159,7 @@ func (n *Node) buildHost() (err error) {
 		Settings:       func() mnode.Settings { return n.resolver.ForMnode(n.host.View()) },
 		File:           n.resolver.File(),
 		Retention:      func() (time.Duration, bool) { return n.settings().DropGrace, n.disk.IsShort() },
+		Retrier:        n.retrier,
 		Stale:          n.lineages.Stale,
 		Hints:          n.gossip,
 		Now:            n.clockGuard.Now,

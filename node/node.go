@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -93,6 +94,7 @@ type Node struct {
 	wal      *wal.Log
 	writer   *wal.Writer // appends to wal for all groups
 	disk     *disk.Monitor
+	retrier  *reread.Retrier // for the reads of this start; open uses it, and then host
 
 	// The maintenance of the replicas.
 	quota      *quota.Quota // limits the replicas and the catalog memory
@@ -179,12 +181,16 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 		components: newComponents(log, config.Flush),
 		rejections: make(chan staleRejection, 1),
 		pause:      loop.NewWaker(),
+		retrier:    &reread.Retrier{Log: log, Status: config.Heartbeat},
 	}
-	if err := n.open(); err != nil {
+	if err := n.open(ctx); err != nil {
+		n.close()
+		if errors.Is(err, context.Canceled) { // it was stopped while it waited for the disk
+			return nil
+		}
 		if !errors.Is(err, recovery.ErrMustPause) {
 			log.Error("startup failed", "err", err)
 		}
-		n.close()
 		return err
 	}
 
@@ -215,7 +221,7 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 
 // open acquires the exclusive resources: ports, data directory and WAL. A conflict with another
 // process is therefore reported before any component starts.
-func (n *Node) open() error {
+func (n *Node) open(ctx context.Context) error {
 	c := n.config
 	var err error
 	if n.peers, err = net.Listen("tcp", c.Listen(c.ServerPort)); err != nil {
@@ -232,6 +238,11 @@ func (n *Node) open() error {
 	}
 	if n.gossipPorts, err = gossip.Listen(c.Listen(c.GossipPort)); err != nil {
 		return conf.ListenError(err, "gossipPort", "bind") // the error names the port and its configuration key
+	}
+
+	// Without some of these files the host would start, but would no longer detect a stale peer or a clock jump.
+	if err := n.retrier.AwaitFiles(ctx, c.DataDir); err != nil {
+		return err
 	}
 
 	// Open locks the data directory. The steps below change files in it, and ListenSocket would remove the socket
@@ -260,7 +271,7 @@ func (n *Node) open() error {
 	n.disk.Stores().LogBytes = c.WALKeepForReplica
 	n.disk.Stores().LimitIndexCache(usableMemory("/") / indexCacheShare)
 	n.config.WALKeepForReplica = min(c.WALKeepForReplica, uint64(options.SegmentBytes))
-	if n.wal, err = host.OpenLog(c.DataDir, options, n.record, n.log); err != nil {
+	if n.wal, err = host.OpenLog(ctx, c.DataDir, options, n.record, n.retrier, n.log); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
 

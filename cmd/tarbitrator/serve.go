@@ -28,6 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -74,9 +75,12 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 		log.Warn("started as root; switched to the owner of the data directory", "owner", ownerName, "dir", flags.dataDir)
 	}
 
-	store, err := openStore(flags.dataDir)
+	store, err := openStore(processCtx, flags.dataDir, log)
 	if err != nil {
 		l.Close()
+		if errors.Is(err, context.Canceled) { // it was stopped while it waited for the disk
+			return nil
+		}
 		return err
 	}
 	httpListener, err := listenHTTP(*flags, l, log)
@@ -121,7 +125,7 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 
 // openStore opens the vote store in dir. It rejects the directory of a data host, and a directory
 // that has no votes because its disk is not mounted.
-func openStore(dir string) (*arbitrator.Store, error) {
+func openStore(ctx context.Context, dir string, log *slog.Logger) (*arbitrator.Store, error) {
 	for _, name := range []string{"host", "vnode", "mnode"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
 			return nil, fmt.Errorf(
@@ -138,8 +142,10 @@ func openStore(dir string) (*arbitrator.Store, error) {
 
 	files, err := wal.DirFS(dir)
 	if err == nil {
+		retrier := &reread.Retrier{Log: log, Status: func(line string) { sdNotify(daemon.SdNotifyWatchdog+"\nSTATUS="+line, log) }}
+		open := func(options wal.Options) (*arbitrator.Store, error) { return arbitrator.OpenStore(files, options) }
 		var store *arbitrator.Store
-		if store, err = arbitrator.OpenStore(files, arbitrator.StoreOptions()); err == nil {
+		if store, err = reread.OpenWAL(ctx, retrier, arbitrator.StoreOptions(), open); err == nil {
 			return store, nil
 		}
 	}
@@ -216,14 +222,9 @@ const notifyInterval = 3 * time.Second
 // notifies the watchdog only while the server's event loop responds. It sends the stopping
 // notification once processCtx has ended.
 func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, log *slog.Logger) {
-	notify := func(state string) {
-		if _, err := daemon.SdNotify(false, state); err != nil {
-			log.Warn("systemd notification failed", "state", state, "err", err)
-		}
-	}
 	defer func() {
 		if processCtx.Err() != nil {
-			notify(daemon.SdNotifyStopping)
+			sdNotify(daemon.SdNotifyStopping, log)
 		}
 	}()
 
@@ -233,8 +234,15 @@ func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, l
 		if err != nil {
 			return
 		}
-		notify(state + "\nSTATUS=" + statusLine(s))
+		sdNotify(state+"\nSTATUS="+statusLine(s), log)
 		state = daemon.SdNotifyWatchdog
+	}
+}
+
+// sdNotify sends state to systemd, if that has started this process.
+func sdNotify(state string, log *slog.Logger) {
+	if _, err := daemon.SdNotify(false, state); err != nil {
+		log.Warn("systemd notification failed", "state", state, "err", err)
 	}
 }
 

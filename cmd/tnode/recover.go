@@ -153,6 +153,9 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	}
 
 	fmt.Fprintf(out, "To continue: %s. To be abandoned permanently: %s.\n\n", dnodeNames(r.Survivors()), lostHosts)
+	if dir := r.SetAsideLog(); dir != "" {
+		fmt.Fprintf(out, "The WAL that was set aside in %s is readable again, and is used.\n\n", dir)
+	}
 	printLosses(out, losses)
 	printOldFiles(out, oldFiles)
 	if err := confirmed.confirm(ctx, "abandon "+lostHosts, out); err != nil {

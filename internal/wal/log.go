@@ -37,6 +37,11 @@ type Options struct {
 	// TermOf returns the term of a group's entry as the group's state alone determines it, or zero if it
 	// does not. Open needs it to use a damaged segment (damage.go). By default no term is known.
 	TermOf func(GroupState, id.Index) id.Term
+	// StrictReads makes Open return the error of a failed read, and give up nothing. By default it takes the
+	// bytes for damaged (sector.go). It has no effect after Open.
+	StrictReads bool
+	// CheckSequence, if not nil, receives the StartSequence before Open writes, and may make Open fail.
+	CheckSequence func(uint64) error
 }
 
 func (o Options) withDefaults() Options {

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -44,9 +45,9 @@ func Open(fs FS, opt Options) (*Log, error) {
 
 	l := &Log{fs: fs, opt: opt, lock: lock, id: opt.ID}
 	l.mu.groups = make(map[id.Group]*group)
-	r := recovery{Log: l}
+	r := recovery{Log: l, reads: new(readWatch)}
 	if err := r.run(); err != nil {
-		return nil, errors.Join(err, r.closeFiles())
+		return nil, errors.Join(cmp.Or(r.reads.err(), err), r.closeFiles()) // damage may only be the effect of a failed read
 	}
 	return l, nil
 }
@@ -60,6 +61,7 @@ type recovery struct {
 	summary    *summary   // of newest
 	durableEnd int64      // offset up to which newest is known to be durable
 	free       [][]byte   // reusable scanner buffers
+	reads      *readWatch // watches the segments if Options.StrictReads is set
 
 	preallocated int64 // no segment was smaller than this, in bytes
 }
@@ -113,6 +115,16 @@ func (r *recovery) run() error {
 	r.markUnreadable(segments)
 	r.mu.tail.lastNonEmpty, r.mu.tail.lastDurableData = r.start, r.start
 
+	// No segment has been changed so far.
+	if err := r.reads.err(); err != nil {
+		return err
+	}
+	if r.opt.CheckSequence != nil {
+		if err := r.opt.CheckSequence(r.start); err != nil {
+			return err
+		}
+	}
+
 	if err := r.collectSpares(); err != nil {
 		return err
 	}
@@ -149,6 +161,9 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		file, err := r.fs.Open(f.Name)
 		if err != nil {
 			return nil, fmt.Errorf("open segment: %w", err)
+		}
+		if r.opt.StrictReads {
+			file = watchedFile{file, r.reads}
 		}
 		r.unused = append(r.unused, &segment{number: number, file: file, size: f.Size})
 	}

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
 // A disk reports a bad sector as an I/O error, and so do btrfs and ZFS when their checksum fails. This file
 // confines such an error to its sector. The sector reads as zeros, so the rules for wrong bytes apply to it.
+// A loose cable causes the same error, but only for a while. Options.StrictReads lets the caller try again first.
 //
 // Invariant: an unreadable sector is never taken for the end of the log, because it may hold synced records.
 
@@ -84,4 +86,29 @@ func (r *recovery) markUnreadable(segments []*segment) {
 			r.markDamaged(s, s.unreadable[0], errUnreadable)
 		}
 	}
+}
+
+// readWatch remembers the first failed read of its watchedFiles. It is safe for concurrent use.
+type readWatch struct{ first atomic.Pointer[error] }
+
+// err returns the error of that read, or nil.
+func (w *readWatch) err() error {
+	if err := w.first.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// watchedFile is a File that reports its failed reads to a readWatch.
+type watchedFile struct {
+	File
+	watch *readWatch
+}
+
+func (f watchedFile) ReadAt(b []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(b, off)
+	if err != nil && !errors.Is(err, io.EOF) {
+		f.watch.first.CompareAndSwap(nil, new(err))
+	}
+	return n, err
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"reflect"
+	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -129,4 +130,32 @@ func TestUnreadableSectorIsConfined(t *testing.T) {
 			t.Errorf("got %v, want ErrCompacted", err)
 		}
 	}
+}
+
+// With StrictReads, a bad sector that Open reads is an error, and no reason to change a file.
+func TestStrictReadsGiveUpNothing(t *testing.T) {
+	disk := waltest.NewDisk(1)
+	l := open(t, disk, sectorOptions)
+	maintain(t, l)
+	put(t, l, wal.Op{Group: 1, Entries: run(1, 40, 1, 200)})
+	disk.PowerOff()
+	strict := sectorOptions
+	strict.StrictReads = true
+
+	forEachSector(t, disk, func(d *waltest.Disk, name string, off int64) {
+		d.MakeUnreadable(name, off)
+		_, err := wal.Open(d, strict)
+		isNeeded := off == 0 || name == l.ActiveName() && off <= l.End()
+		if err == nil && !isNeeded {
+			return
+		}
+		if !errors.Is(err, syscall.EIO) || errors.As(err, new(*wal.DamageError)) {
+			t.Errorf("%s at %d: got %v, want the error of the read", name, off, err)
+		}
+		for _, f := range segments(t, disk) {
+			if !bytes.Equal(d.Content(f.Name), disk.Content(f.Name)) {
+				t.Errorf("%s at %d: %s has changed", name, off, f.Name)
+			}
+		}
+	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -80,6 +81,8 @@ type Config struct {
 	File map[string]string
 	// Retention returns the least time for which the files of a replaced replica are kept, and whether disk space is too short for that.
 	Retention func() (grace time.Duration, diskIsShort bool)
+	// Retrier repeats the opening of a replica at the start after a read error. It may be nil.
+	Retrier *reread.Retrier
 }
 
 // Check returns an error that lists all invalid fields of c, or nil.

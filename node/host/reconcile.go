@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -54,7 +55,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 		case r.state == stateStored && h.record.Superseded(entry):
 			h.replicas.put(r.failed("tnode recover chose the replica on another host: this one is removed once that one serves"))
 		case r.state == stateStored:
-			h.attach(ctx, r, checkpointed)
+			h.attach(ctx, r, checkpointed, h.cfg.Retrier)
 		case r.state == stateFaulty:
 			h.recordFault(ctx, r, r.fault)
 		default:
@@ -72,9 +73,13 @@ func (h *Host) attachStored(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// attach opens a stored replica. According to the WAL, its state is durable up to checkpointed.
-func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
-	sm, err := h.openMachine(r.Entry, checkpointed)
+// attach opens a stored replica. According to the WAL, its state is durable up to checkpointed. retrier may be nil.
+func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index, retrier *reread.Retrier) {
+	var sm stateMachine
+	err := retrier.Do(ctx, func() (err error) {
+		sm, err = h.openMachine(r.Entry, checkpointed)
+		return err
+	})
 	if err == nil {
 		if err = checkApplied(sm, checkpointed); err != nil {
 			err = errors.Join(err, sm.Close())

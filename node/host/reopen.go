@@ -78,7 +78,7 @@ func (h *Host) reopen(ctx context.Context, r replica) error {
 	for _, s := range stored {
 		if s.Group == r.Group {
 			r.reopenedAt = time.Now()
-			h.attach(ctx, r.step(eventClosed), s.Checkpoint)
+			h.attach(ctx, r.step(eventClosed), s.Checkpoint, nil)
 			return nil
 		}
 	}

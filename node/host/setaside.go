@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,9 +14,11 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -158,13 +161,18 @@ const lostWALBatches = 1 << 40
 
 // OpenLog opens the WAL of the host that rec describes. If the WAL is damaged or missing, and other hosts have
 // all of its groups, OpenLog sets it aside and begins an empty one. Every local replica is then lost: it
-// does not run, and waits to be replaced. Otherwise the errors are those of wal.Open.
-func OpenLog(dataDir string, options wal.Options, rec *record.Record, log *slog.Logger) (*wal.Log, error) {
+// does not run, and waits to be replaced. Otherwise the errors are those of wal.Open. A read error counts as
+// damage only if it outlasts retrier.
+func OpenLog(
+	ctx context.Context, dataDir string, options wal.Options, rec *record.Record, retrier *reread.Retrier, log *slog.Logger,
+) (*wal.Log, error) {
+	open := func(options wal.Options) (*wal.Log, error) { return consensus.OpenLog(dataDir, options) }
 	if !allReplaceable(dataDir, rec) {
-		return consensus.OpenLog(dataDir, options)
+		return reread.OpenWAL(ctx, retrier, options, open)
 	}
+
 	options.SkipBatches = rec.Lineage().Sequence + lostWALBatches
-	l, err := consensus.OpenLog(dataDir, options)
+	l, err := reread.OpenWAL(ctx, retrier, options, open)
 	damage, isDamaged := errors.AsType[*wal.DamageError](err)
 	if !isDamaged {
 		return l, err
@@ -174,7 +182,30 @@ func OpenLog(dataDir string, options wal.Options, rec *record.Record, log *slog.
 	if err := setAside(dataDir, filepath.Join(dataDir, walName), rec); err != nil {
 		return nil, errors.Join(damage, err)
 	}
-	return consensus.OpenLog(dataDir, options)
+	return open(options)
+}
+
+// OpenSetAsideLog opens the WAL that was set aside in dir, for tnode recover. Any failed read is an error. So is a WAL that
+// is older than a start of this host has found it (R42), which wraps record.ErrStaleWAL.
+func OpenSetAsideLog(dir string, rec *record.Record) (*wal.Log, error) {
+	files, err := wal.DirFS(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	options := wal.OptionsFor(dir)
+	options.TermOf, options.StrictReads = core.TermOf, true
+	options.CheckSequence = func(sequence uint64) error {
+		lineage := rec.Lineage()
+		for _, s := range append(slices.Clone(lineage.History), lineage.Start) {
+			hadThisWAL := s.Sequence < sequence+lostWALBatches/2 // the starts with a later WAL have skipped further
+			if hadThisWAL && s.Sequence > sequence {
+				return fmt.Errorf("it ends at batch %d, but start %d found batch %d: %w", sequence, s.Boot, s.Sequence, record.ErrStaleWAL)
+			}
+		}
+		return nil
+	}
+	return wal.Open(files, options)
 }
 
 // allReplaceable reports whether the host has replicas, and the cached View lists a voter on another host for each.

@@ -365,7 +365,7 @@ func openDamagedLog(t *testing.T, h *testHost, edit func(*record.Record) error) 
 		t.Fatal(err)
 	}
 	defer rec.Close()
-	l, err := OpenLog(h.dir, options, rec, log)
+	l, err := OpenLog(t.Context(), h.dir, options, rec, nil, log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -377,7 +377,7 @@ func openDamagedLog(t *testing.T, h *testHost, edit func(*record.Record) error) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l, err = OpenLog(h.dir, options, rec, log); err == nil {
+	if l, err = OpenLog(t.Context(), h.dir, options, rec, nil, log); err == nil {
 		if l.StartSequence() < lostWALBatches {
 			t.Errorf("the new WAL starts after batch %d", l.StartSequence())
 		}

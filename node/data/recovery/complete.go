@@ -40,7 +40,7 @@ func (h *StoppedHost) completeUntil(group id.Group) hlc.Timestamp {
 // prove nothing, because another leader may have replaced them.
 func (h *StoppedHost) lastCommitTime(db meta.Database, g consensus.RecoveryState) (hlc.Timestamp, error) {
 	for i := g.Commit; i > g.Checkpoint; i-- {
-		entries, err := h.wal.Entries(g.Group, i, i+1, 0)
+		entries, err := h.source().Entries(g.Group, i, i+1, 0)
 		if err != nil {
 			return 0, err
 		}

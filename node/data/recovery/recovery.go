@@ -56,11 +56,14 @@ type StoppedHost struct {
 	record *record.Record // the host's identity on disk; holds the directory lock
 	wal    *wal.Log
 	view   *meta.View                // as of the end of the log; on the other survivors (Participate), the cached View
-	groups []consensus.RecoveryState // members and last entry of each group in the WAL
+	groups []consensus.RecoveryState // members and last entry of each group in the WAL that is read
 	net    *peer.Net                 // nil until Connect
 	frames chan frame                // responses of the arbitrators
 	log    *slog.Logger
 	enrol  peer.Secret // the enrolment key; zero if there is none
+
+	oldLog    *wal.Log // the WAL that was set aside, if it is read in place of wal (setaside.go)
+	oldLogDir string
 
 	survivors       []survivor       // this host, followed by those that Connect has found
 	arbitrators     []arbitrator     // found by Connect, in the order in which Fence asks them
@@ -88,6 +91,9 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHo
 	}()
 	if err = h.open(); err != nil {
 		return h, err
+	}
+	if err = h.useSetAsideLog(); err != nil {
+		return h, h.adviseSalvage(err)
 	}
 	if h.view, err = h.readView(); err != nil {
 		return h, h.adviseSalvage(err)
@@ -139,6 +145,9 @@ func (h *StoppedHost) open() (err error) {
 // Close closes the WAL and unlocks the data directory.
 func (h *StoppedHost) Close() error {
 	var errs []error
+	if h.oldLog != nil {
+		errs = append(errs, h.oldLog.Close())
+	}
 	if h.wal != nil {
 		errs = append(errs, h.wal.Close())
 	}
@@ -167,7 +176,7 @@ func (h *StoppedHost) readView() (*meta.View, error) {
 // replay applies the entries of group g in (after, last] to sm, whether or not they are committed.
 func (h *StoppedHost) replay(sm consensus.StateMachine, g id.Group, after, last id.Index) error {
 	for after < last {
-		stored, err := h.wal.Entries(g, after+1, last+1, 1<<20)
+		stored, err := h.source().Entries(g, after+1, last+1, 1<<20)
 		if err != nil {
 			return err
 		}
@@ -307,6 +316,9 @@ func (h *StoppedHost) Rewrite(ctx context.Context, now time.Time) error {
 
 // execute performs this host's share of a plan that it has saved. It is idempotent.
 func (h *StoppedHost) execute(plan record.Recovery) error {
+	if err := h.copyChosenReplicas(plan); err != nil {
+		return err
+	}
 	if err := h.rewriteLog(plan); err != nil {
 		return err
 	}
