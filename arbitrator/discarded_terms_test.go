@@ -48,8 +48,15 @@ func (h *raftModel) send(msg peer.Message) *peer.Message {
 		}
 	}
 	for _, e := range effects {
-		if s, ok := e.(Send); ok {
-			return &s.Messages[0]
+		s, _ := e.(Send)
+		for i, response := range s.Messages {
+			if response.Kind != peer.KindPosition {
+				return &s.Messages[i]
+			}
+			// The leader would raise a false alarm if it lacked this entry (R58).
+			if log := h.logs[h.leader]; int(response.Index) > len(log) || log[response.Index-1] != response.Term {
+				h.Fatalf("the leader lacks the committed entry %d of term %d", response.Index, response.Term)
+			}
 		}
 	}
 	return nil

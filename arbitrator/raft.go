@@ -126,6 +126,13 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 		return // the decoder would have closed the connection
 	}
 
+	// The feed may overwrite the only evidence that a disk has lost committed entries, so the leader gets it first (R58).
+	if rep.commitUnconfirmedBy(f) {
+		m.send(rep.Cluster, from, peer.Message{
+			Kind: peer.KindPosition, Group: msg.Group, From: msg.To, To: msg.From, Term: rep.CommitTerm, Index: rep.Commit,
+		})
+	}
+
 	pulse := f.Term == rep.Term && f.BaseCommitted && f.Last == f.Base && !f.Lease // no commit waits for it
 	previousLast := rep.Last
 	out, err := rep.run(f, rep.fromFeed(f, msg.From)...)
@@ -164,6 +171,14 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 		return
 	}
 	m.respond(rep, from, answer)
+}
+
+// commitUnconfirmedBy reports whether f is from a new leader, which must have the record's last committed
+// entry (I3), and does not show that it has.
+func (r *replica) commitUnconfirmedBy(f *peer.Feed) bool {
+	isNewLeader := f.Term >= r.Term && f.Term > r.CommitTerm
+	confirms := f.BaseTerm == r.CommitTerm && f.Base >= r.Commit
+	return r.Commit > 0 && isNewLeader && !confirms
 }
 
 // fromFeed converts a feed into standard Raft messages. If the feed's base is committed and missing

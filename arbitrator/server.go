@@ -480,8 +480,9 @@ func (s *Server) applyEffects(effects []Effect) {
 // lookupRequest and lookupReply are the messages of peer.CallLookup, which finds the
 // cluster that has a host with a given endpoint.
 type lookupRequest struct {
-	EndPoint string     `json:"end_point"`
-	Cluster  id.Cluster `json:"cluster,string"` // the caller's cluster; zero: none yet
+	EndPoint  string     `json:"end_point"`
+	Cluster   id.Cluster `json:"cluster,string"` // the caller's cluster; zero: none yet
+	Challenge []byte     `json:"challenge"`      // requests lookupReply.Endorsement; may be empty
 }
 
 type lookupReply struct {
@@ -494,6 +495,8 @@ type lookupReply struct {
 	// SinceContact is the time, in nanoseconds, since that host was last heard from. It is zero if
 	// the host has not been heard from since the arbitrator started.
 	SinceContact time.Duration `json:"lives,omitempty"`
+	// Endorsement proves which identity this directory had before it was reinitialized; see peer.Key.Endorse.
+	Endorsement []byte `json:"endorsement,omitempty"`
 }
 
 // lookup serves a host that must decide whether to create a new cluster. It requires no secret,
@@ -509,6 +512,13 @@ func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, e
 		r.Known, r.Cluster, r.Dnode, r.Others = true, info.Cluster, info.Dnode, info.Others
 		if !info.LastContact.IsZero() {
 			r.SinceContact = max(1, time.Since(info.LastContact))
+		}
+	}
+
+	if former := s.store.formerKey; former != (peer.Key{}) && len(q.Challenge) > 0 {
+		var err error
+		if r.Endorsement, err = former.Endorse(s.store.UUID(), q.Challenge); err != nil {
+			return nil, err
 		}
 	}
 

@@ -44,6 +44,7 @@ type Store struct {
 	disk       wal.SpaceReporter // nil if the file system does not report free space
 	key        peer.Key          // private key that identifies this data directory
 	uuid       id.UUID           // of key
+	formerKey  peer.Key          // key before the last Reinitialize, or zero; used only to endorse uuid
 	generation uint64            // Seq of the last Write, durable or not
 	starts     peer.Lineage      // earlier starts and, after Begin, this one
 	startsSlot id.Group          // zero: never started
@@ -161,7 +162,10 @@ func (s *Store) load() error {
 // Reinitialize gives the directory a new identity and no records (R29). The caller must
 // ensure that no record can still vote, and must reopen the store afterwards. A power failure
 // leaves either identity, but never a usable vote.
+//
+// The former key stays, so that clusters can accept the new identity without an operator (R57).
 func (s *Store) Reinitialize() error {
+	s.formerKey = s.key
 	s.newIdentity()
 	s.generation = 0
 	ops := []wal.Op{s.identityOp()}

@@ -34,12 +34,22 @@ const (
 	slotSurvivor byte = 5 // the survivor of one cluster's forced recovery
 )
 
-// storeVersion is the version of the format, kept in the identity.
-const storeVersion = 2
+// The versions of the format, kept in the identity. Only a store that has a former key uses the newer one, so
+// that release 0.5.0 can open all others.
+const (
+	storeVersion          = 2
+	storeVersionFormerKey = 3
+)
 
 func (s *Store) identityOp() wal.Op {
-	b := append([]byte{slotIdentity, storeVersion}, s.key[:]...)
-	return wal.Op{Group: identitySlot, Meta: binary.LittleEndian.AppendUint64(b, s.generation)}
+	version, formerKey := byte(storeVersion), []byte(nil)
+	if s.formerKey != (peer.Key{}) {
+		version, formerKey = storeVersionFormerKey, s.formerKey[:]
+	}
+
+	b := append([]byte{slotIdentity, version}, s.key[:]...)
+	b = binary.LittleEndian.AppendUint64(b, s.generation)
+	return wal.Op{Group: identitySlot, Meta: append(b, formerKey...)}
 }
 
 func appendCluster(b []byte, c id.Cluster, k *knownCluster) []byte {
@@ -121,12 +131,16 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 	d := metaReader{unpack.From(meta)}
 	switch kind := d.Byte(); kind {
 	case slotIdentity:
-		if version := d.Byte(); version != storeVersion && d.Err() == nil {
-			return fmt.Errorf("unsupported format %d (expected %d)", version, storeVersion)
+		version := d.Byte()
+		if version != storeVersion && version != storeVersionFormerKey && d.Err() == nil {
+			return fmt.Errorf("unsupported format %d (expected %d or %d)", version, storeVersion, storeVersionFormerKey)
 		}
 		d.Fill(s.key[:])
 		s.uuid = s.key.UUID()
 		s.generation = d.Uint64()
+		if version == storeVersionFormerKey {
+			d.Fill(s.formerKey[:])
+		}
 
 	case slotCluster:
 		c, k := d.cluster()

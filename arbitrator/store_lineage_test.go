@@ -139,6 +139,9 @@ func TestReinitialize(t *testing.T) {
 	if s.UUID() == was || s.Generation() != 0 || len(s.Records()) > 0 || known || s.Lineage().Boot != 0 {
 		t.Errorf("state after reinitializing: %v, generation %d, cluster known %v, %+v", s.UUID(), s.Generation(), known, s.Lineage())
 	}
+	if got := s.formerKey.UUID(); got != was {
+		t.Errorf("the former key is that of %v, want %v", got, was)
+	}
 	if err := s.Log().Close(); err != nil {
 		t.Error(err)
 	}

@@ -69,6 +69,7 @@ type Host struct {
 	workers   []*worker                 // applyWorkers for the vgroups, then one for the mnode
 	toFetch   chan core.Fetch           // snapshot downloads, from the loop to the fetchers; never closed
 	diverged  chan *DivergedError       // capacity 1; further errors are dropped
+	losses    chan core.WritesLost      // capacity maxLosses; further ones are only logged
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
@@ -105,6 +106,9 @@ type barrier struct {
 // uses the same one.
 const applyWorkers = 4
 
+// maxLosses limits the queue of Losses. A disk loses writes of many groups at once, and one of them suffices for the alarm.
+const maxLosses = 16
+
 // New returns a Host that is idle until Run is called. The owner of the WAL must call Durable
 // after each sync, and the owner of the network must call Receive and LinkChanged.
 func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger) *Host {
@@ -118,6 +122,7 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.shared.health = h.machine.Health()
 	h.toFetch = make(chan core.Fetch, numFetchers)
 	h.diverged = make(chan *DivergedError, 1)
+	h.losses = make(chan core.WritesLost, maxLosses)
 	h.limiter.bytesPerSecond = conf.SnapshotBytesPerSecond
 
 	for range applyWorkers + 1 {
@@ -146,6 +151,9 @@ func (h *Host) AwaitsPeers() bool { return h.awaits.Load() }
 
 // EndPeerWait ends the wait of PowerLost for one group. It does not block.
 func (h *Host) EndPeerWait(g id.Group) { h.inbox.put(core.EndPeerWait{Group: g}) }
+
+// Losses returns a channel that receives the losses of committed entries that this host finds as a leader.
+func (h *Host) Losses() <-chan core.WritesLost { return h.losses }
 
 // DiskSlow reports whether this host's disk is much slower than that of another host (R51).
 func (h *Host) DiskSlow() bool { return h.diskSlow.Load() }
@@ -285,6 +293,11 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 		case core.Report:
 			changed = true
 			h.report(e)
+		case core.WritesLost:
+			select {
+			case h.losses <- e:
+			default:
+			}
 		case core.ArbitratorChange:
 			changed = true
 			h.log.Info("arbitrator state changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)

@@ -1,12 +1,17 @@
 package node_test
 
 import (
+	"errors"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -114,6 +119,120 @@ func TestKeyedArbitratorIsAccepted(t *testing.T) {
 	programs.AwaitIdle(t, c)
 	replaceArbitrator(t, arb)
 	awaitVotes(t, arb, 3)
+}
+
+// copyArbitrator restarts p, and returns a function that puts its directory back to the state before that. connected
+// must wait until the hosts have met the new process. They then know the copy to be stale.
+func copyArbitrator(t *testing.T, p *programs.Process, connected func()) (revert func()) {
+	t.Helper()
+	data, kept := filepath.Join(p.Dir, "data"), t.TempDir()
+	p.Stop()
+	if err := os.CopyFS(kept, os.DirFS(data)); err != nil {
+		t.Fatal(err)
+	}
+	p.Start()
+	connected()
+
+	return func() {
+		t.Helper()
+		p.Stop()
+		if err := errors.Join(os.RemoveAll(data), os.CopyFS(data, os.DirFS(kept))); err != nil {
+			t.Fatal(err)
+		}
+		p.Start()
+	}
+}
+
+// awaitHosts waits until both hosts are connected to p.
+func awaitHosts(t *testing.T, p *programs.Process) {
+	t.Helper()
+	await(t, "both hosts are connected", func() bool {
+		st, err := p.ArbitratorStatus()
+		if err != nil || len(st.Clusters) != 1 {
+			return false
+		}
+		hosts := st.Clusters[0].Hosts
+		return len(hosts) == 2 && hosts[0].Connected && hosts[1].Connected
+	})
+}
+
+// awaitSuccessor waits until p has another fingerprint than former, and both hosts use it.
+func awaitSuccessor(t *testing.T, p *programs.Process, former id.UUID) {
+	t.Helper()
+	await(t, "the arbitrator has reset itself", func() bool {
+		st, err := p.ArbitratorStatus()
+		return err == nil && st.Identity != former.String()
+	})
+	awaitHosts(t, p)
+}
+
+// TestArbitratorThatLostWritesVotesAgain has no enrolment key. The card loses writes twice.
+func TestArbitratorThatLostWritesVotesAgain(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := testhost.PairWithTable(t)
+	for range 2 {
+		former := arb.Fingerprint()
+		copyArbitrator(t, arb, func() { awaitHosts(t, arb) })()
+		awaitSuccessor(t, arb, former)
+		awaitVotes(t, arb, 3)
+		programs.AwaitIdle(t, c)
+	}
+
+	for _, h := range []*programs.Process{a, b} {
+		h.Stop()
+		h.Start()
+		programs.AwaitInSync(t, c)
+	}
+	awaitCell(t, c, "SHOW ALARMS", "description", "the arbitrator at "+arb.Peer+" has lost synced writes")
+	awaitCell(t, c, "SHOW ALARMS", "action", "memory card")
+
+	programs.AwaitIdle(t, c)
+	a.Stop()
+	programs.InsertRows(t, dial(t, b), 0, 5)
+}
+
+// TestOnlyTheRecordedArbitratorEndorses lets a copy of an earlier identity take the address again.
+func TestOnlyTheRecordedArbitratorEndorses(t *testing.T) {
+	t.Parallel()
+	arb, _, _, c := testhost.PairWithTable(t)
+	first := arb.Fingerprint()
+	revert := copyArbitrator(t, arb, func() { awaitHosts(t, arb) })
+	revert()
+	awaitSuccessor(t, arb, first)
+	awaitVotes(t, arb, 3)
+	programs.AwaitIdle(t, c)
+
+	// The copy resets itself once more, so it is a second successor of the first identity.
+	revert()
+	arb.Stop()
+	files, err := wal.DirFS(filepath.Join(arb.Dir, "data"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	store, err := arbitrator.OpenStore(files, arbitrator.StoreOptions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(store.Reinitialize(), store.Log().Close()); err != nil {
+		t.Fatal(err)
+	}
+	arb.Start()
+
+	awaitTrustAdvice(t, c, arb)
+	checkServesNoCluster(t, arb)
+}
+
+func TestSpareThatLostWritesIsAccepted(t *testing.T) {
+	t.Parallel()
+	arb, _, _, c := testhost.Pair(t)
+	spare := testhost.NewArbitrator(t).Start()
+	query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+","+spare.Peer+"'")
+	awaitHosts(t, spare)
+
+	former := spare.Fingerprint()
+	copyArbitrator(t, spare, func() { awaitHosts(t, spare) })()
+	awaitSuccessor(t, spare, former)
+	awaitCell(t, c, "SHOW ALARMS", "description", "the arbitrator at "+spare.Peer+" has lost synced writes")
 }
 
 // TestSecondClusterGetsRemedies starts another cluster with an arbitrator that has no key.

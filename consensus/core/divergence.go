@@ -104,14 +104,18 @@ func (g *group) attachTerms(msg *raftpb.Message) bool {
 		return false
 	}
 
+	msg.Context = g.leaderTerms().Encode()
+	return true
+}
+
+// leaderTerms returns the terms of a leader's whole log.
+func (g *group) leaderTerms() terms.History {
 	h, last := slices.Clone(g.terms), g.log.last
 	g.log.addTerms(&h, g.log.hard.Commit+1, last.Index)
 	if last.Term < g.term { // the library sends the term's first entry before it appends it
 		h.Add(terms.Span{Term: g.term, First: last.Index + 1, Last: last.Index + 1})
 	}
-
-	msg.Context = h.Encode()
-	return true
+	return h
 }
 
 // sharesLog reports whether the sender of offer is known to have had every entry that this replica may have

@@ -300,9 +300,7 @@ func (m *Machine) checkWitnessLog(g *group, f *feeder, a *peer.Answer, newest bo
 		return
 	}
 
-	if f.refusal != peer.Tainted {
-		m.out.report(g.id, true, "arbitrator has recorded entries that no host has; a disk has lost synced writes")
-	}
+	m.reportLoss(g, 0)
 	f.refusal = peer.Tainted
 }
 

@@ -26,8 +26,9 @@ type leadership struct {
 	heard     map[id.Replica]time.Duration    // last response in this term (R15)
 
 	// The arbitrator (engagement.go, feed.go).
-	engagement engagement // whether the arbitrator takes part in commits
-	feeders    []*feeder  // one per arbitrator in either half, by replica id
+	engagement   engagement // whether the arbitrator takes part in commits
+	feeders      []*feeder  // one per arbitrator in either half, by replica id
+	lossReported bool       // the arbitrator has revealed a loss of committed entries (powercut.go)
 
 	// Membership changes and snapshots.
 	leaveAt    id.Index               // the proposed end of a joint change; zero: none

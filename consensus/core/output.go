@@ -20,7 +20,7 @@ type effects struct {
 	applies   []Effect // Apply, Capture and Install, in the order in which they must run
 	responses []Effect // responses to tickets, and Fetch, AbortFetch, Dismiss and Halt
 	leaders   []Effect // LeaderChange
-	reports   []Effect // Report, ArbitratorChange, FailedOver and Deposed
+	reports   []Effect // Report, ArbitratorChange, FailedOver, Deposed and WritesLost
 	ops       []wal.Op // this Step's Write
 	writers   []*group // the groups that have operations in ops
 	mustSync  bool     // this Step must emit a Write

@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -23,7 +24,9 @@ import (
 // The replica stops waiting as soon as it knows a leader, and does not wait at all if it had
 // recorded that the other data voters were behind (group.ahead).
 //
-// This file only drops messages, so it cannot affect Raft's safety.
+// Writes that were on one disk only can still be lost. The arbitrator's committed position then reveals that.
+//
+// This file only drops messages and reports, so it cannot affect Raft's safety.
 
 type (
 	// PowerLost reports that the disk may have lost synced writes before this Machine was started.
@@ -37,6 +40,14 @@ type (
 
 func (PowerLost) event()   {}
 func (EndPeerWait) event() {}
+
+// WritesLost reports that the leader of Group lacks entries that were committed. It is emitted once in a term.
+type WritesLost struct {
+	Group  id.Group
+	Writer id.UUID // the host that was the leader when they were written; zero if unknown
+}
+
+func (WritesLost) effect() {}
 
 // peerWait is the wait after a power cut. The zero value means that there was none.
 //
@@ -103,4 +114,33 @@ func (m *Machine) recordAhead(g *group, ahead bool) {
 	g.ahead = ahead
 	g.writes.record = true
 	m.writeLazily(g)
+}
+
+// checkWitnessCommit compares a leader's log with the last entry that the arbitrator knows to be committed.
+// The term histories show a conflict even if the log has grown beyond that entry since, or was compacted.
+func (m *Machine) checkWitnessCommit(g *group, index id.Index, term id.Term) {
+	m.drain(g) // a message of this Step may have changed its role or its log
+	if !g.leading() {
+		return
+	}
+	if g.leaderTerms().Compare(terms.History{{Term: term, First: index, Last: index}}) != nil {
+		m.reportLoss(g, term)
+	}
+}
+
+// reportLoss reports that committed entries of a term are lost. term is zero if it is unknown.
+func (m *Machine) reportLoss(g *group, term id.Term) {
+	if g.lossReported {
+		return
+	}
+	g.lossReported = true
+
+	loss := WritesLost{Group: g.id}
+	for _, s := range g.terms {
+		if s.Term == term {
+			loss.Writer = g.conf.members[s.Leader].UUID
+		}
+	}
+	m.out.reports = append(m.out.reports, loss)
+	m.out.report(g.id, true, "arbitrator has recorded entries that no host has; a disk has lost synced writes")
 }

@@ -95,6 +95,10 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 			if known && sender.Witness && msg.Answer != nil {
 				m.handleFeedAnswer(g, sender, msg.Answer)
 			}
+		case peer.KindPosition:
+			if known && sender.Witness {
+				m.checkWitnessCommit(g, msg.Index, msg.Term)
+			}
 		case peer.KindRefusal:
 			m.handleRefusal(g, sender, msg)
 		case peer.KindHung: // the leader's disk hangs

@@ -209,6 +209,12 @@ func (cl *cluster) perform(a *host, effects []Effect) {
 			a.history = append(a.history, fmt.Sprintf("%s led %v: %v %v", a.name, e.Ended, e.Cause, e.StalledFor))
 		case ArbitratorChange:
 			fmt.Fprintf(&cl.log, "%s: arbitrator state changed from=%v to=%v\n", a.name, e.From, e.To)
+		case WritesLost:
+			writer := "an unknown host"
+			if !e.Writer.IsZero() {
+				writer = cl.nameOf(e.Writer)
+			}
+			fmt.Fprintf(&cl.log, "%s: lost entries were written by %s\n", a.name, writer)
 		case Report:
 			if e.IsError {
 				fmt.Fprintf(&cl.log, "%s: %s %s\n", a.name, e.Message, args(e.Args))

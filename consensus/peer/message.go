@@ -47,7 +47,7 @@ const (
 	KindRetire           Kind = 11 // Enroll: remove this replica permanently (R24)
 	KindRetired          Kind = 12 // Enroll, echoed: the replica is retired
 	KindCompact          Kind = 13 // Index: the leader allows compaction of the log up to here
-	KindPosition         Kind = 14 // Term, Index: host's query of the arbitrator's log position, and the response (R35)
+	KindPosition         Kind = 14 // Term, Index: the arbitrator's log position (R35, R58), or a host's query of it (R35)
 	KindUnready          Kind = 15 // Term: the target of a leader transfer cannot serve yet; the leader stays (R33)
 	KindRecoveryRequest  Kind = 16 // RecoveryRequest: a stopped host asks the arbitrator for permission to run alone (R35)
 	KindRecoveryResponse Kind = 17 // RecoveryResponse: response to KindRecoveryRequest

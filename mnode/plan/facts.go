@@ -248,15 +248,21 @@ func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.T
 type ArbitratorResponse struct {
 	EndPoint string
 	UUID     id.UUID
-	Keyed    bool // it has proved the cluster's enrolment key
+	Keyed    bool    // it has proved the cluster's enrolment key
+	Former   id.UUID // the identity that it has proved to have had before it reset itself, or zero
 	At       time.Time
 }
 
 // Trusted reports whether the cluster may vote with the responder (R57 in docs/internals/quorum.md). It trusts the
-// first directory at an end point, and a later one only with the enrolment key. An operator can accept any other.
+// first directory at an end point, and a later one only if that has the enrolment key or Succeeds it. An operator can accept any other.
 func (a ArbitratorResponse) Trusted(v *meta.View) bool {
 	known := v.ArbitratorAt(a.EndPoint)
-	return a.Keyed || known.IsZero() || known == a.UUID
+	return a.Keyed || known.IsZero() || known == a.UUID || a.Succeeds(v)
+}
+
+// Succeeds reports whether the responder is the directory that is recorded at its end point, under a new identity (R30).
+func (a ArbitratorResponse) Succeeds(v *meta.View) bool {
+	return !a.Former.IsZero() && a.Former == v.ArbitratorAt(a.EndPoint)
 }
 
 // Accept returns the command that makes the responder the arbitrator or the spare, according to its end point.

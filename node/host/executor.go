@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
@@ -88,7 +89,13 @@ func (m masterExecutor) ProbeArbitrator(ctx context.Context, endPoint string) (p
 		return plan.ArbitratorResponse{}, err
 	}
 	u, err := id.ParseUUID(a.Witness)
-	return plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, Keyed: a.keyed, At: time.Now()}, err
+	response := plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, Keyed: a.keyed, Former: a.formerWitness, At: time.Now()}
+
+	// The mnode accepts a successor at once, so this is the only moment that shows the fault.
+	if response.Succeeds(m.View()) {
+		m.saveLostWrites(record.LostWrites{Machine: "the arbitrator at " + endPoint, Votes: true, Found: response.At})
+	}
+	return response, err
 }
 
 func (m masterExecutor) Linked(u id.UUID) bool { return m.linkStates().Connected(u) }

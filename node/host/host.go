@@ -136,6 +136,7 @@ type Groups interface {
 	Place(p consensus.Placement)
 	AwaitsPeers() bool
 	EndPeerWait(g id.Group)
+	Losses() <-chan core.WritesLost
 	ThrottleWork(ctx context.Context, workBytes, sentBytes int) error
 }
 
@@ -187,6 +188,7 @@ type Spec struct {
 //	collectWatermarks             dates the replicas' contents      watermarks
 //	findLeaders, watchLeaders     cancel calls to former leaders    inflight, as do the calls themselves
 //	finishBootstrap               proposes the first command        record, as does reconcileLoop
+//	watchLosses                   saves losses of committed entries record
 //	fetchView                     replaces a missing View           view
 //
 // Several goroutines write view (through adopt), readiness, splits, claims and arbitratorErr.
@@ -307,6 +309,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.watchClientPorts,
 		h.watchLeaders,
 		h.endNeedlessWaits,
+		h.watchLosses,
 	}
 	if h.record.Identity().Bootstrapping {
 		workers = append(workers, h.finishBootstrap)

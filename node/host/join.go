@@ -39,8 +39,9 @@ const (
 )
 
 type lookupRequest struct {
-	EndPoint string     `json:"end_point"`
-	Cluster  id.Cluster `json:"cluster,omitempty,string"` // the caller's cluster, if any
+	EndPoint  string     `json:"end_point"`
+	Cluster   id.Cluster `json:"cluster,omitempty,string"` // the caller's cluster, if any
+	Challenge []byte     `json:"challenge,omitempty"`      // asks an arbitrator for an Endorsement
 }
 
 // lookupResponse is the response to peer.CallLookup. If Known is set, the caller's endpoint belongs to
@@ -59,8 +60,10 @@ type lookupResponse struct {
 	Others      []string      `json:"others,omitempty"`       // end points of the cluster's other hosts
 	LastContact time.Duration `json:"lives,omitempty"`        // time since contact with the endpoint's host; zero if never
 	ServesOther bool          `json:"serves_other,omitempty"` // it has no enrolment key, and another cluster was first
+	Endorsement []byte        `json:"endorsement,omitempty"`  // of Witness, by the identity that it had before it reset itself
 
-	keyed bool // the arbitrator has proved the enrolment key
+	keyed         bool    // the arbitrator has proved the enrolment key
+	formerWitness id.UUID // the identity that has made a valid Endorsement, or zero
 }
 
 // joinRequest is the request of callJoin. The transport authenticates the sender's directory UUID.
@@ -114,14 +117,15 @@ func (h *Host) ensureMember(ctx context.Context) error {
 
 // lookup sends peer.CallLookup to the data host at addr.
 func (h *Host) lookup(ctx context.Context, addr string) (lookupResponse, error) {
-	return h.lookupWithTimeout(ctx, addr, peer.Secret{}, lookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	return h.callLookup(ctx, addr, peer.Secret{}, nil)
 }
 
-func (h *Host) lookupWithTimeout(ctx context.Context, addr string, admission peer.Secret, d time.Duration) (lookupResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, d)
-	defer cancel()
+func (h *Host) callLookup(ctx context.Context, addr string, admission peer.Secret, challenge []byte) (lookupResponse, error) {
+	q := lookupRequest{EndPoint: h.cfg.EndPoint, Cluster: h.record.Identity().Cluster, Challenge: challenge}
 	var a lookupResponse
-	err := h.callUnauthenticated(ctx, addr, admission, peer.CallLookup, lookupRequest{h.cfg.EndPoint, h.record.Identity().Cluster}, &a)
+	err := h.callUnauthenticated(ctx, addr, admission, peer.CallLookup, q, &a)
 	return a, err
 }
 
@@ -129,9 +133,15 @@ func (h *Host) lookupWithTimeout(ctx context.Context, addr string, admission pee
 // answers instead, because that response would not show whether a cluster exists, and peer.ErrOtherCluster
 // if the arbitrator would not enrol this cluster.
 func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupResponse, error) {
-	key := h.View().EnrolKey(h.cfg.EnrolKey)
-	a, err := h.lookupWithTimeout(ctx, addr, key, arbitratorTimeout)
+	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
+	defer cancel()
+	key, verifier := h.View().EnrolKey(h.cfg.EnrolKey), peer.NewKey()
+	a, err := h.callLookup(ctx, addr, key, verifier.Public())
 	a.keyed = key != peer.Secret{}
+	if witness, err := id.ParseUUID(a.Witness); err == nil {
+		a.formerWitness = verifier.Endorser(witness, a.Endorsement)
+	}
+
 	switch {
 	case err != nil:
 	case a.Witness == "":

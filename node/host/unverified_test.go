@@ -28,7 +28,7 @@ func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 		for i := range 20 {
 			for _, endPoint := range []string{addrA, addrB, "URGENT \x1b[2J"} {
 				requests := map[string]any{
-					peer.CallLookup: lookupRequest{endPoint, id.Cluster(i + 2)},
+					peer.CallLookup: lookupRequest{EndPoint: endPoint, Cluster: id.Cluster(i + 2)},
 					callJoin:        joinRequest{endPoint, level.Newest},
 				}
 				for method, handler := range a.handlers {

@@ -259,6 +259,20 @@ func TestArbitratorAheadIsReplaced(t *testing.T) {
 	awaitIdle(t, c)
 	awaitInSync(t, c)
 
+	// The alarm outlasts a restart of both hosts, and does not keep the operator from repairing the disk.
+	const lost = "acknowledged writes are lost: the disk of dnode 1 has not"
+	awaitAlarmText(t, b, "VOLATILE_STORAGE", lost)
+	a.Stop()
+	b.Stop()
+	a.Start()
+	b.Start()
+	awaitAlarmText(t, a, "VOLATILE_STORAGE", lost)
+	awaitAlarmText(t, b, "VOLATILE_STORAGE", lost)
+	await(t, "dnode 1 may be switched off", func() bool {
+		code, _ := runTnode(t, "safe", "-h", a.HTTP, "1")
+		return code == 0
+	})
+
 	a.StopWith(syscall.SIGKILL)
 	insertRows(t, dial(t, b), 40, 41)
 }

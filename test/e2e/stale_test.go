@@ -14,7 +14,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // saveDataDir copies the data directory of a process that is not writing. The returned function
@@ -170,7 +169,6 @@ func TestStaleArbitratorDirectory(t *testing.T) {
 	})
 	insertRows(t, c, 10, 20) // the cluster stays available
 	await(t, "the arbitrator has reset itself", func() bool { return arb.Fingerprint().String() != was.Identity })
-	programs.TrustArbitrator(t, c, arb)
 	await(t, "the cluster has enrolled another arbitrator", func() bool {
 		st, err := healthyArbitratorStatus(t, arb)
 		return err == nil && st.Identity != was.Identity && len(st.Clusters) == 1 && st.Clusters[0].Replicas >= 3 && st.Clusters[0].Tainted == 0

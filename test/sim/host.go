@@ -214,6 +214,8 @@ func (h *host) performEffect(e core.Effect) {
 		h.cluster.checkHalt(h, e)
 	case core.ArbitratorChange:
 		h.arbitratorChanged(e)
+	case core.WritesLost:
+		h.cluster.fail("R58", "%s reports a loss of committed entries in group %d", h.name, e.Group)
 	case core.Report:
 		h.cluster.tracef("%s group %d: %s %v", h.name, e.Group, e.Message, e.Args)
 	}

@@ -51,7 +51,7 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 	case arb == nil:
 	case arb.Stale:
 		add(alarm.StaleDirectory, object, at+" has a stale data directory: the hosts ignore it",
-			"keep both data hosts up: it resets itself, and is then a new arbitrator; "+
+			"keep both data hosts up: it resets itself, and then votes again; "+
 				"if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
 	case arb.Rejection != nil:
 		o.findRejection(add)

@@ -77,6 +77,7 @@ type recordData struct {
 	Replicas          []Entry      // sorted by Group
 	Recovery          *Recovery    `json:",omitempty"` // the last tnode recover on this host (R35); nil if none
 	History           meta.History `json:",omitzero"`  // identifies the cluster's last recovery, on any host
+	LostWrites        []LostWrites `json:",omitempty"` // at most one for each machine
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not

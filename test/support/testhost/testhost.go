@@ -131,7 +131,13 @@ func readConfig(path string) (conf.Config, error) {
 
 // adoptArbitrator makes a run in this process.
 func adoptArbitrator(a *programs.Process) {
-	a.InProcess = func(ctx context.Context, out io.Writer) error { return runArbitrator(ctx, a, out) }
+	a.InProcess = func(ctx context.Context, out io.Writer) error {
+		for {
+			if err := runArbitrator(ctx, a, out); !errors.Is(err, arbitrator.ErrReinitialized) {
+				return err
+			}
+		}
+	}
 }
 
 // runArbitrator runs an arbitrator until ctx ends. It sends no alerts, and its only flag is --enrol-key.
