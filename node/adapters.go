@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/version"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -25,34 +25,15 @@ import (
 // users looks up accounts in this host's View.
 type users struct{ host *host.Host }
 
-// PasswordHash implements api.Users. The result changes not only with the password, but also
-// when the account is disabled, or is dropped and then restored from a backup.
-func (u users) PasswordHash(name string) (string, bool) {
+// User implements api.Users.
+func (u users) User(name string) meta.User {
 	user, _ := u.host.View().User(name)
-	if !user.Enabled {
-		return "", false
-	}
-	b := append(make([]byte, 0, 128), user.Hash...)
-	b = binary.BigEndian.AppendUint32(b, user.TokenGeneration)
-	return string(binary.BigEndian.AppendUint64(b, uint64(user.Created.UnixMilli()))), true
+	return user
 }
 
-// HasDefaultPassword reports whether a user still has the initial password.
-func (u users) HasDefaultPassword(name string) bool {
-	user, _ := u.host.View().User(name)
-	return user.Default
-}
-
-// OnlyReads implements api.Users.
-func (u users) OnlyReads(name string) bool {
-	user, known := u.host.View().User(name)
-	return known && user.OnlyReads()
-}
-
-// VerifyPassword compares a password with the stored one.
-func (u users) VerifyPassword(name, password string) bool {
-	_, err := u.host.View().VerifyPassword(name, password)
-	return err == nil
+// VerifyPassword implements api.Users.
+func (users) VerifyPassword(account meta.User, password string) bool {
+	return account.VerifyPassword(password)
 }
 
 // vnodes lists this host's own replicas.

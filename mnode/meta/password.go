@@ -2,6 +2,7 @@ package meta
 
 import (
 	"crypto/rand"
+	"crypto/subtle"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -14,7 +15,7 @@ import (
 
 // This file hashes the passwords of accounts with argon2id. Commands and Views hold only the hash,
 // in the string format of the Password Hashing Competition (PHC): "$argon2id$v=...".
-// View.VerifyPassword checks a password against it.
+// User.VerifyPassword checks a password against it.
 
 // The argon2id parameters are OWASP's second recommendation: about 20 ms and 19 MiB per check.
 // Checks are rare, because node/api caches verified credentials.
@@ -53,6 +54,28 @@ func HashPassword(password string) (string, error) {
 	rand.Read(salt) // never fails (crypto/rand, Go 1.24)
 	key := argon2.IDKey([]byte(password), salt, argonPasses, hashMemoryKiB, argonThreads, keyBytes)
 	return hash{memoryKiB: hashMemoryKiB, passes: argonPasses, threads: argonThreads, salt: salt, key: key}.String(), nil
+}
+
+// VerifyPassword reports whether u may log in with password. It takes about 20 ms of CPU even for the zero User,
+// so that timing does not reveal valid names.
+func (u User) VerifyPassword(password string) bool {
+	h, err := parseHash(u.Hash)
+	if err != nil {
+		// An unknown user has no hash. Checking against a dummy takes the same time as for a real account.
+		h = hash{
+			memoryKiB: hashMemoryKiB,
+			passes:    argonPasses,
+			threads:   argonThreads,
+			salt:      make([]byte, saltBytes),
+			key:       make([]byte, keyBytes),
+		}
+	}
+	if len(password) > maxPassword {
+		return false
+	}
+
+	key := argon2.IDKey([]byte(password), h.salt, h.passes, h.memoryKiB, h.threads, uint32(len(h.key)))
+	return err == nil && u.Enabled && subtle.ConstantTimeCompare(key, h.key) == 1
 }
 
 // hash is a parsed PHC string.

@@ -1,11 +1,9 @@
 package meta
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -15,12 +13,16 @@ func TestPasswords(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := &View{Users: []User{{Name: "root", Hash: h, Enabled: true}, {Name: "shut", Hash: h}}}
-	if _, err := v.VerifyPassword("root", "taosdata"); err != nil {
-		t.Errorf("right password: got %v", err)
+	verify := func(name, password string) bool {
+		u, _ := v.User(name)
+		return u.VerifyPassword(password)
+	}
+	if !verify("root", "taosdata") {
+		t.Error("the right password was refused")
 	}
 	for _, c := range [][2]string{{"root", "taosdatb"}, {"root", ""}, {"boot", "taosdata"}, {"shut", "taosdata"}, {"", ""}, {"root", strings.Repeat("x", 1000)}} {
-		if _, err := v.VerifyPassword(c[0], c[1]); !errors.Is(err, &Error{Code: errcode.AuthFailure}) {
-			t.Errorf("%q with %q: got %v, want an authentication failure", c[0], c[1], err)
+		if verify(c[0], c[1]) {
+			t.Errorf("%q with %q was accepted", c[0], c[1])
 		}
 	}
 	if _, err := HashPassword(""); err == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file authorizes requests against the accounts and grants in this host's view of the
@@ -23,8 +24,8 @@ const (
 	minRefreshInterval = 100 * time.Millisecond
 )
 
-// Allow returns nil if the session's user has all needed rights. Otherwise it logs the denial
-// and returns an error that quotes description.
+// Allow returns nil if the session's login is still valid, and its user has all needed rights. Otherwise it logs
+// the denial and returns an error that quotes description.
 //
 // Allow is the only authorization point. Every statement passes it before execution, an INSERT
 // once per table (but see AllowsAllTables), and so does every handler that returns data without
@@ -56,6 +57,9 @@ func (c *Controller) recheckAfterRefresh(
 	return err
 }
 
+// errLoginRevoked is not a denial, because a collector would discard the points for which it lacks a right.
+var errLoginRevoked = fmt.Errorf("%w: the account or its password has changed since the request began; log in again", outcome.ErrNotRun)
+
 // check authorizes a request against the current metadata. A super user needs no grants, but is
 // still bound by the read-only mode and the schema ownership of a database.
 func (c *Controller) check(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission) error {
@@ -64,6 +68,9 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 	}
 
 	u, known := c.cluster.View().User(s.User)
+	if s.isRevoked(u) {
+		return errLoginRevoked
+	}
 	if u.Super {
 		if c.needsRoot(u, description) {
 			return &denial{reason: "user " + u.Name + " is not root: only root may set SUPER, or change or drop a super user"}
@@ -173,7 +180,8 @@ func (e *ReadOnlyError) Unwrap() error {
 
 // AllowsAllTables reports whether the session may insert into all tables of the database.
 func (c *Controller) AllowsAllTables(s Session, database string) bool {
-	return c.UserOf(s).MayInsert(database, "", "")
+	u := c.UserOf(s)
+	return !s.isRevoked(u) && u.MayInsert(database, "", "")
 }
 
 // MayRead reports whether Allow would let the session read a table. It logs no denial.

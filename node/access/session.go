@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 )
 
@@ -24,7 +25,16 @@ type Session struct {
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 	Internal bool           // the host's own records, which do not count as arriving data
 
+	// Login is the account as it was when the client's password or token was checked. It is nil for root on the
+	// Unix socket and for the host's own work, which need no password.
+	Login *meta.User
+
 	Permit *Permit // of the current statement; set by the query engine
+}
+
+// isRevoked reports whether the login of s has ended. current is the present state of its account.
+func (s Session) isRevoked(current meta.User) bool {
+	return s.Login != nil && !current.SameLogin(*s.Login)
 }
 
 // DatabaseOf returns the database of t, or the session's default if t is unqualified.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 )
@@ -27,6 +28,9 @@ import (
 // socket. Package access checks their rights. Password hashing is slow, so its results are cached.
 // The caches are in memory, and guarded by Authenticator.mu. The data hosts share the correct
 // credentials (verified.go).
+//
+// Invariant: a login reads its account once. The check, the caches, the session (access.Session.Login) and any
+// token refer to that state, so none of them outlives a password that is changed meanwhile.
 //
 // A credential is a user name with a password. A client is known if its address has recently logged in
 // with the same credential, on any host. The throttle (throttle.go) limits the wrong guesses of unknown clients.
@@ -54,16 +58,10 @@ func SetChallenge(w http.ResponseWriter) {
 
 // Users provides the Authenticator with the host's latest in-memory account data.
 type Users interface {
-	// PasswordHash returns a string that changes whenever the user's password and tokens
-	// become invalid. It returns false if the user does not exist or may not log in.
-	PasswordHash(user string) (hash string, ok bool)
-	// HasDefaultPassword reports whether the user still has the default password.
-	HasDefaultPassword(user string) bool
-	// OnlyReads reports whether the user has no privilege other than READ and SYSINFO.
-	OnlyReads(user string) bool
-	// VerifyPassword checks a password. It is slow on purpose, also for a user that does
-	// not exist, so that the time does not reveal which names do.
-	VerifyPassword(user, password string) bool
+	// User returns an account, or the zero User if it does not exist.
+	User(name string) meta.User
+	// VerifyPassword is meta.User.VerifyPassword, which is slow on purpose.
+	VerifyPassword(account meta.User, password string) bool
 }
 
 const (
@@ -147,7 +145,7 @@ func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger
 // logFor returns the rate-limited logger for a name that a client has sent. All names that cannot
 // log in share one, because a client can invent any number of them.
 func (a *Authenticator) logFor(user string) *slog.Logger {
-	if _, enabled := a.users.PasswordHash(user); !enabled {
+	if !a.users.User(user).Enabled {
 		user = ""
 	}
 	return a.logins.limited(user)
@@ -227,7 +225,7 @@ func (a *Authenticator) authenticate(ctx context.Context, header string) (s acce
 		if !ok || user == "" || password == "" {
 			return s, ErrAuthBasic
 		}
-		return access.Session{User: user}, a.Check(ctx, user, password)
+		return a.Login(ctx, user, password)
 	case strings.EqualFold(scheme, "Taosd"):
 		return a.checkToken(ctx, rest)
 	}
@@ -245,27 +243,39 @@ func (a *Authenticator) Collect(t *Scrape) {
 	a.throttle.collect(t)
 }
 
-// Check returns nil if the password is correct and may be used from the client's address.
-func (a *Authenticator) Check(ctx context.Context, user, password string) error {
-	hash, enabled := a.users.PasswordHash(user)
-	if err := a.compare(ctx, user, password, hash, enabled); err != nil {
-		return err
+// Login returns a session if the password is correct and may be used from the client's address.
+// After an error, the session only names the claimed user.
+func (a *Authenticator) Login(ctx context.Context, user, password string) (access.Session, error) {
+	account := a.users.User(user)
+	if err := a.compare(ctx, user, password, account); err != nil {
+		return access.Session{User: user}, err
 	}
-	return a.accept(ctx, user, hash)
+	return a.accept(ctx, account)
 }
 
-// accept completes a login whose password or token has matched hash, and records it for checkLogin.
-func (a *Authenticator) accept(ctx context.Context, user, hash string) error {
+// accept completes a login whose password or token has matched account, and records it for checkLogin.
+func (a *Authenticator) accept(ctx context.Context, account meta.User) (access.Session, error) {
+	s := access.Session{User: account.Name, Login: &account}
+	if !a.isCurrent(account) { // it has changed while the password waited to be hashed
+		return s, ErrAuthFailed
+	}
 	conn, _ := ctx.Value(connKey{}).(*clientConn)
 	if conn == nil { // no client sent the request
-		return nil
+		return s, nil
 	}
-	conn.loginValid.Store(new(func() bool { return a.isCurrent(user, hash) }))
-	if err := a.checkDefaultPassword(ctx, conn, user); err != nil {
-		return err
+
+	conn.loginValid.Store(new(func() bool { return a.isCurrent(account) }))
+	if err := a.checkDefaultPassword(ctx, conn, account); err != nil {
+		return s, err
 	}
-	a.logins.record(user, conn.from)
-	return nil
+	a.logins.record(account.Name, conn.from)
+	return s, nil
+}
+
+// isCurrent reports whether a login to this state of an account is still valid.
+func (a *Authenticator) isCurrent(account meta.User) bool {
+	current := a.users.User(account.Name)
+	return current.Enabled && current.SameLogin(account)
 }
 
 // checkLogin returns ErrAuthFailed if the account of a request was dropped, disabled or given a new
@@ -283,10 +293,11 @@ func checkLogin(ctx context.Context) error {
 
 // checkDefaultPassword rejects the default password unless the client is on this machine, and is not
 // a page of another web site.
-func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientConn, user string) error {
-	if overSocket(ctx) || !a.users.HasDefaultPassword(user) {
+func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientConn, account meta.User) error {
+	if overSocket(ctx) || !account.Default {
 		return nil
 	}
+	user := account.Name
 	var reason, detail string
 	switch {
 	case !conn.local:
@@ -306,21 +317,21 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientCo
 //  2. On a cache miss, the first request with this credential hashes the password, reports the
 //     result to the throttle and caches it.
 //  3. Concurrent requests with the same credential wait for that result.
-func (a *Authenticator) compare(ctx context.Context, user, password, hash string, enabled bool) error {
-	l := login{fingerprintOf(user, password, hash), clientAddress(ctx)}
-	c, mustHash, err := a.lookupOrBegin(l, user, hash)
+func (a *Authenticator) compare(ctx context.Context, user, password string, account meta.User) error {
+	l := login{fingerprintOf(user, password, account), clientAddress(ctx)}
+	c, mustHash, err := a.lookupOrBegin(l, user, account)
 	if c == nil {
 		return err
 	}
 
 	if mustHash {
-		correct := a.verify(l.id, user, password)
+		correct := a.verify(l.id, account, password)
 		if correct {
 			a.throttle.succeeded(user, l.from)
 		} else {
-			a.throttle.failed(user, l.from, enabled)
+			a.throttle.failed(user, l.from, account.Enabled)
 		}
-		a.finish(l, user, hash, correct)
+		a.finish(l, account, correct)
 	}
 
 	select {
@@ -334,33 +345,32 @@ func (a *Authenticator) compare(ctx context.Context, user, password, hash string
 	if !c.correct {
 		return a.refuseLocked(l, user)
 	}
-	a.rememberLocked(l, user, hash, dayOf(time.Now())) // another address may have begun the comparison
+	a.rememberLocked(l, account, dayOf(time.Now())) // another address may have begun the comparison
 	return nil
 }
 
 // verify waits for its turn, and hashes a password unless another host has verified it meanwhile.
-func (a *Authenticator) verify(id fingerprint, user, password string) bool {
+func (a *Authenticator) verify(id fingerprint, account meta.User, password string) bool {
 	a.hashMu.Lock()
 	defer a.hashMu.Unlock()
 
 	a.mu.Lock()
-	verified := a.mu.verified[user].id == id
+	verified := a.mu.verified[account.Name].id == id
 	a.mu.Unlock()
 	if verified {
 		return true
 	}
 
 	a.hashes.Add(1)
-	return a.users.VerifyPassword(user, password)
+	return a.users.VerifyPassword(account, password)
 }
 
 // refuseLocked refuses a credential that is known to be wrong. Another address may have caused
 // the comparison, so it counts and logs the attempt unless that was already done for this address.
 func (a *Authenticator) refuseLocked(l login, user string) error {
 	if !time.Now().Before(a.mu.countedUntil[l]) {
-		_, enabled := a.users.PasswordHash(user)
 		a.throttle.count(user, l.from)
-		a.throttle.failed(user, l.from, enabled)
+		a.throttle.failed(user, l.from, a.users.User(user).Enabled)
 	}
 	putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
 	return ErrAuthFailed
@@ -378,7 +388,7 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 //	otherwise                                 new       true       nil
 //
 // If mustHash is true, the caller must verify the password and call finish.
-func (a *Authenticator) lookupOrBegin(l login, user, hash string) (c *comparison, mustHash bool, err error) {
+func (a *Authenticator) lookupOrBegin(l login, user string, account meta.User) (c *comparison, mustHash bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
@@ -398,7 +408,7 @@ func (a *Authenticator) lookupOrBegin(l login, user, hash string) (c *comparison
 
 	switch {
 	case a.mu.verified[user].id == l.id:
-		a.rememberLocked(l, user, hash, dayOf(now))
+		a.rememberLocked(l, account, dayOf(now))
 		return nil, false, nil
 	case now.Before(a.mu.refused[l.id]):
 		a.mu.refused[l.id] = now.Add(refusedTTL) // a repetition is not a new guess
@@ -414,13 +424,13 @@ func (a *Authenticator) lookupOrBegin(l login, user, hash string) (c *comparison
 }
 
 // finish caches the result of a comparison, and wakes the requests that wait for it.
-func (a *Authenticator) finish(l login, user, hash string, correct bool) {
+func (a *Authenticator) finish(l login, account meta.User, correct bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.mu.comparing[l.id]
 	delete(a.mu.comparing, l.id)
 	if correct {
-		a.rememberLocked(l, user, hash, dayOf(time.Now()))
+		a.rememberLocked(l, account, dayOf(time.Now()))
 	} else {
 		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedTTL))
 		putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
@@ -443,10 +453,21 @@ func putBounded[K comparable, V any](m map[K]V, limit int, key K, value V) {
 	}
 }
 
+// loginVersion returns a string that changes whenever meta.User.SameLogin becomes false: with the password, and when the
+// account is disabled, or is dropped and then restored. It is part of the formats of tokens and of SharedLogins.
+func loginVersion(account meta.User) string {
+	if !account.Enabled {
+		return ""
+	}
+	b := append(make([]byte, 0, 128), account.Hash...)
+	b = binary.BigEndian.AppendUint32(b, account.TokenGeneration)
+	return string(binary.BigEndian.AppendUint64(b, uint64(account.Created.UnixMilli())))
+}
+
 // fingerprintOf returns the same result on every host. It is part of the format of SharedLogins.
-func fingerprintOf(user, password, hash string) fingerprint {
+func fingerprintOf(user, password string, account meta.User) fingerprint {
 	input := make([]byte, 0, 512)
-	for _, part := range []string{user, password, hash} {
+	for _, part := range []string{user, password, loginVersion(account)} {
 		input = binary.LittleEndian.AppendUint64(input, uint64(len(part)))
 		input = append(input, part...)
 	}

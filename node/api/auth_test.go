@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
@@ -23,40 +24,44 @@ import (
 // fakeUsers implements Users with trivial hashes, and counts the password comparisons.
 type fakeUsers struct {
 	mu       sync.Mutex
-	users    map[string]string
+	users    map[string]meta.User
 	compared atomic.Int64
 }
 
-func (b *fakeUsers) PasswordHash(user string) (string, bool) {
+func (b *fakeUsers) User(name string) meta.User {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	hash, ok := b.users[user]
-	return hash, ok
+	return b.users[name]
 }
 
-func (b *fakeUsers) HasDefaultPassword(user string) bool {
-	hash, _ := b.PasswordHash(user)
-	return hash == "hash of taosdata"
-}
-
-func (b *fakeUsers) OnlyReads(user string) bool { return user != "root" }
-
-func (b *fakeUsers) VerifyPassword(user, password string) bool {
+func (b *fakeUsers) VerifyPassword(account meta.User, password string) bool {
 	b.compared.Add(1)
-	hash, ok := b.PasswordHash(user)
-	return ok && hash == "hash of "+password
+	return account.Enabled && account.Hash == "hash of "+password
 }
 
 func (b *fakeUsers) set(user, password string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.users[user] = "hash of " + password
+	b.users[user] = meta.User{
+		Name: user, Hash: "hash of " + password, Enabled: true, Super: user == "root", Default: password == "taosdata", Created: time.UnixMilli(1),
+	}
 }
 
 func newFakeUsers() *fakeUsers {
-	b := &fakeUsers{users: map[string]string{}}
+	b := &fakeUsers{users: map[string]meta.User{}}
 	b.set("root", "taosdata")
 	return b
+}
+
+// check is Login without the session.
+func (a *Authenticator) check(ctx context.Context, user, password string) error {
+	_, err := a.Login(ctx, user, password)
+	return err
+}
+
+// tokenFor issues a token as if the user had just logged in.
+func (a *Authenticator) tokenFor(ctx context.Context, user string) (string, error) {
+	return a.Token(ctx, access.Session{User: user, Login: new(a.users.User(user))})
 }
 
 func secret() []byte { return []byte("secret") }
@@ -65,7 +70,7 @@ func basic(pair string) string { return "Basic " + base64.StdEncoding.EncodeToSt
 
 func TestAuthenticate(t *testing.T) {
 	a := NewAuthenticator(newFakeUsers(), secret, discardLog)
-	token, err := a.Token(t.Context(), "root")
+	token, err := a.tokenFor(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +106,7 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFakeUsers()
 		a := NewAuthenticator(b, secret, discardLog)
-		check := func(password string) error { return a.Check(t.Context(), "root", password) }
+		check := func(password string) error { return a.check(t.Context(), "root", password) }
 
 		var all sync.WaitGroup
 		for range 64 {
@@ -131,11 +136,11 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 // stuckUsers blocks forever in every password comparison except root's.
 type stuckUsers struct{ *fakeUsers }
 
-func (s stuckUsers) VerifyPassword(user, password string) bool {
-	if user != "root" {
+func (s stuckUsers) VerifyPassword(account meta.User, password string) bool {
+	if account.Name != "root" {
 		select {}
 	}
-	return s.fakeUsers.VerifyPassword(user, password)
+	return s.fakeUsers.VerifyPassword(account, password)
 }
 
 // The queue of unknown clients is bounded, and a known client logs in immediately even when the
@@ -143,13 +148,13 @@ func (s stuckUsers) VerifyPassword(user, password string) bool {
 func TestKnownClientBypassesFullQueue(t *testing.T) {
 	b := newFakeUsers()
 	a := NewAuthenticator(stuckUsers{b}, secret, discardLog)
-	if err := a.Check(t.Context(), "root", "taosdata"); err != nil {
+	if err := a.check(t.Context(), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
 	refused := make(chan error, 1)
 	for n := range 2 * maxUnknown {
 		go func() {
-			if err := a.Check(t.Context(), fmt.Sprint("joe", n), "x"); errors.Is(err, ErrOverloaded) {
+			if err := a.check(t.Context(), fmt.Sprint("joe", n), "x"); errors.Is(err, ErrOverloaded) {
 				select {
 				case refused <- err:
 				default:
@@ -158,7 +163,7 @@ func TestKnownClientBypassesFullQueue(t *testing.T) {
 		}()
 	}
 	<-refused
-	if err := a.Check(t.Context(), "root", "taosdata"); err != nil {
+	if err := a.check(t.Context(), "root", "taosdata"); err != nil {
 		t.Errorf("known client while the queue is full: %v", err)
 	}
 }
@@ -170,7 +175,7 @@ func TestWrongPasswordIsComparedOnce(t *testing.T) {
 		b := newFakeUsers()
 		a := NewAuthenticator(b, secret, discardLog)
 		for range 100 {
-			if err := a.Check(t.Context(), "root", "new"); !errors.Is(err, ErrAuthFailed) {
+			if err := a.check(t.Context(), "root", "new"); !errors.Is(err, ErrAuthFailed) {
 				t.Fatalf("got %v, want %v", err, ErrAuthFailed)
 			}
 		}
@@ -178,7 +183,7 @@ func TestWrongPasswordIsComparedOnce(t *testing.T) {
 			t.Errorf("%d comparisons, want 1", n)
 		}
 		b.set("root", "new")
-		if err := a.Check(t.Context(), "root", "new"); err != nil {
+		if err := a.check(t.Context(), "root", "new"); err != nil {
 			t.Errorf("after ALTER USER: %v", err)
 		}
 	})
@@ -189,7 +194,7 @@ func TestTokenExpiryAndRevocation(t *testing.T) {
 		b := newFakeUsers()
 		a := NewAuthenticator(b, secret, discardLog)
 		other := NewAuthenticator(b, secret, discardLog)
-		token, err := a.Token(t.Context(), "root")
+		token, err := a.tokenFor(t.Context(), "root")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -200,12 +205,57 @@ func TestTokenExpiryAndRevocation(t *testing.T) {
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("expired token: got %v, want %v", err, ErrAuthFailed)
 		}
-		token, _ = a.Token(t.Context(), "root")
+		token, _ = a.tokenFor(t.Context(), "root")
 		b.set("root", "new")
 		if _, err := a.authenticate(t.Context(), "Taosd "+token); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("token of the old password: %v, want %v", err, ErrAuthFailed)
 		}
 	})
+}
+
+// The password changes between its check and the signature.
+func TestTokenIsSignedWithCheckedHash(t *testing.T) {
+	for _, kind := range []tokenKind{loginToken, displayToken} {
+		users := newFakeUsers()
+		users.set("wall", "stolen")
+		a := NewAuthenticator(users, secret, discardLog)
+		session, err := a.Login(t.Context(), "wall", "stolen")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		users.set("wall", "new")
+		token, err := a.issueToken(t.Context(), session, kind, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.checkToken(t.Context(), token); !errors.Is(err, ErrAuthFailed) {
+			t.Errorf("%s: got %v, want %v", kind, err, ErrAuthFailed)
+		}
+	}
+}
+
+// Neither the former nor the new password passes if the account changes while the password waits to be hashed.
+func TestPasswordChangesDuringComparison(t *testing.T) {
+	for _, sent := range []string{"stolen", "new"} {
+		synctest.Test(t, func(t *testing.T) {
+			users := pausedUsers{newFakeUsers(), make(chan struct{})}
+			users.set("app", "stolen")
+			a := NewAuthenticator(users, secret, discardLog)
+			result := make(chan error)
+			go func() { result <- a.check(t.Context(), "app", sent) }()
+			synctest.Wait()
+
+			users.set("app", "new")
+			close(users.resume)
+			if err := <-result; !errors.Is(err, ErrAuthFailed) {
+				t.Errorf("%s: got %v, want %v", sent, err, ErrAuthFailed)
+			}
+			if err := a.check(t.Context(), "app", "new"); err != nil {
+				t.Errorf("the new password after %s: %v", sent, err)
+			}
+		})
+	}
 }
 
 // newLoggedAuthenticator returns an Authenticator and its log.
@@ -220,9 +270,9 @@ type pausedUsers struct {
 	resume chan struct{}
 }
 
-func (p pausedUsers) VerifyPassword(user, password string) bool {
+func (p pausedUsers) VerifyPassword(account meta.User, password string) bool {
 	<-p.resume
-	return p.fakeUsers.VerifyPassword(user, password)
+	return p.fakeUsers.VerifyPassword(account, password)
 }
 
 // The second address shares a running comparison, and the third finds all results in the cache.
@@ -232,7 +282,7 @@ func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 		a, log := newLoggedAuthenticator(users)
 		addresses := []string{"10.0.0.7", "10.0.0.8", "10.0.0.9"}
 		for _, from := range addresses[:2] {
-			go a.Check(contextFrom(t, from), "root", "0") // the log shows the result
+			go a.check(contextFrom(t, from), "root", "0") // the log shows the result
 			synctest.Wait()
 		}
 		close(users.resume)
@@ -243,7 +293,7 @@ func TestWrongPasswordCountsForEachAddress(t *testing.T) {
 		for _, from := range addresses {
 			var last error
 			for n := range 2 * freeFailuresPerAccount {
-				last = a.Check(contextFrom(t, from), "root", fmt.Sprint(n/2)) // each password twice
+				last = a.check(contextFrom(t, from), "root", fmt.Sprint(n/2)) // each password twice
 			}
 			lines := strings.Count(log.String(), `msg="login refused" user=root from=`+from)
 			if _, throttled := errors.AsType[*TooManyGuessesError](last); !throttled || lines != freeFailuresPerAccount {
@@ -273,7 +323,7 @@ func TestTokensAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, ctx := newFakeUsers(), contextFrom(t, "10.0.0.7")
 		a, log := newLoggedAuthenticator(b)
-		token, err := a.Token(ctx, "root")
+		token, err := a.tokenFor(ctx, "root")
 		if got := log.String(); err != nil || !strings.Contains(got, `msg="token issued" user=root from=10.0.0.7`) || strings.Contains(got, token) {
 			t.Errorf("got %v and the log %q", err, got)
 		}
@@ -304,7 +354,7 @@ func TestGuardRefusesWithHTTPStatus(t *testing.T) {
 	handler := a.guard(http.MethodGet, func(http.ResponseWriter, *http.Request, access.Session) error {
 		return &outcome.CodedError{Code: errcode.Denied, Text: "Permission denied"}
 	})
-	token, err := a.Token(t.Context(), "root")
+	token, err := a.tokenFor(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
 	}

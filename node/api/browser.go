@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -111,12 +110,5 @@ func (a *Authenticator) logIn(r *http.Request, kind tokenKind, lifetime time.Dur
 	if err != nil {
 		return "", err
 	}
-	if s.Token {
-		return "", ErrAuthFailed // otherwise a stolen token could be renewed indefinitely
-	}
-	if kind == displayToken && !a.users.OnlyReads(s.User) {
-		return "", fmt.Errorf("%w: user %s may do more than read; for a wall display, create an account and grant it only READ",
-			ErrAuthFailed, s.User)
-	}
-	return a.issueToken(r.Context(), s.User, kind, lifetime)
+	return a.issueToken(r.Context(), s, kind, lifetime)
 }

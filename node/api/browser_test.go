@@ -51,7 +51,7 @@ func TestDisplayTokenLasts(t *testing.T) {
 		if err := json.Unmarshal(serveWithHeader(s, "POST", path, "Authorization", basic("wall:secret")).Body.Bytes(), &login); err != nil {
 			t.Fatal(err)
 		}
-		short, err := auth.Token(t.Context(), "wall")
+		short, err := auth.tokenFor(t.Context(), "wall")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ func TestLoginsAreLogged(t *testing.T) {
 		users := newFakeUsers()
 		users.set("anna", "hers")
 		a, log := newLoggedAuthenticator(users)
-		token, err := a.Token(t.Context(), "anna")
+		token, err := a.tokenFor(t.Context(), "anna")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +50,7 @@ func TestLoginRecordsAreRateLimited(t *testing.T) {
 		a, log := newLoggedAuthenticator(users)
 		for i := range 5000 {
 			ctx := contextFrom(t, manyAddresses(i))
-			if a.Check(ctx, "eve", "stolen") != nil || a.Check(ctx, "anna", "a guess") == nil {
+			if a.check(ctx, "eve", "stolen") != nil || a.check(ctx, "anna", "a guess") == nil {
 				t.Fatal("wrong result of a login")
 			}
 		}
@@ -59,7 +59,7 @@ func TestLoginRecordsAreRateLimited(t *testing.T) {
 				t.Errorf("%d records %q, want %d", n, message, want)
 			}
 		}
-		err := a.Check(contextFrom(t, "10.0.0.7"), "anna", "hers")
+		err := a.check(contextFrom(t, "10.0.0.7"), "anna", "hers")
 		if !strings.Contains(log.String(), `msg="login accepted" user=anna from=10.0.0.7`) {
 			t.Errorf("the login of another account is not logged; its result is %v", err)
 		}
@@ -76,7 +76,7 @@ func TestOmittedLoginIsLoggedLater(t *testing.T) {
 		users.set("eve", "stolen")
 		a, log := newLoggedAuthenticator(users)
 		logIn := func(from string) {
-			if err := a.Check(contextFrom(t, from), "eve", "stolen"); err != nil {
+			if err := a.check(contextFrom(t, from), "eve", "stolen"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -101,10 +101,10 @@ func TestFloodHidesNoOtherAccount(t *testing.T) {
 		a, log := newLoggedAuthenticator(users)
 		try := func(from, guessed, tokenOwner string) {
 			ctx := contextFrom(t, from)
-			if a.Check(ctx, guessed, "a guess") == nil {
+			if a.check(ctx, guessed, "a guess") == nil {
 				t.Fatal("a wrong password was accepted")
 			}
-			if _, err := a.Token(ctx, tokenOwner); err != nil {
+			if _, err := a.tokenFor(ctx, tokenOwner); err != nil {
 				t.Fatal(err)
 			}
 		}

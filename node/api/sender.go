@@ -260,7 +260,8 @@ func (a *Authenticator) authenticateSender(r *http.Request) (access.Session, err
 			return beginSession(r, access.Session{}, errTokenFormat)
 		}
 	}
-	return beginSession(r, access.Session{User: user}, a.Check(r.Context(), user, password))
+	s, err := a.Login(r.Context(), user, password)
+	return beginSession(r, s, err)
 }
 
 var errTokenFormat = fmt.Errorf("%w: the token must have the form user:password", ErrAuthFailed)

@@ -111,14 +111,16 @@ func (s *Server) checkStreams() {
 // Ending returns a channel that is closed when the handler should finish its current request and return.
 func (st *Stream) Ending() <-chan struct{} { return st.ending }
 
-// Login checks a password like Authenticator.Check, and returns the session.
+// Login checks a password like Authenticator.Login.
 func (st *Stream) Login(a *Authenticator, user, password string) (access.Session, error) {
-	if err := a.Check(st.request.Context(), user, password); err != nil {
+	s, err := a.Login(st.request.Context(), user, password)
+	if err != nil {
 		a.RecordFailure(st.request, user, err)
 		return access.Session{}, err
 	}
 	st.account = user
-	return access.Session{User: user, Address: sessionAddress(st.request)}, nil
+	s.Address = sessionAddress(st.request)
+	return s, nil
 }
 
 // Admit counts the connection against the share of the account that has logged in, and protects it

@@ -34,13 +34,13 @@ func TestGuessing(t *testing.T) {
 		b := newFakeUsers()
 		b.set("root", "my own")
 		a := NewAuthenticator(b, secret, discardLog)
-		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
+		if err := a.check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
 			t.Fatal(err)
 		}
 		before, n := b.compared.Load(), 0
 		guess := func() error {
 			n++
-			return a.Check(contextFrom(t, "10.0.0.7"), "root", fmt.Sprint("guess ", n))
+			return a.check(contextFrom(t, "10.0.0.7"), "root", fmt.Sprint("guess ", n))
 		}
 		for range 1000 {
 			if err := guess(); !errors.Is(err, ErrAuthFailed) {
@@ -58,12 +58,12 @@ func TestGuessing(t *testing.T) {
 			t.Errorf("%d guesses were compared in an hour, want about one a minute", got)
 		}
 		for _, from := range []string{"10.0.0.7", "10.0.0.8"} {
-			if err := a.Check(contextFrom(t, from), "root", "my own"); err != nil {
+			if err := a.check(contextFrom(t, from), "root", "my own"); err != nil {
 				t.Errorf("root from %s: %v", from, err)
 			}
 		}
 		var throttled *TooManyGuessesError
-		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "another"); !errors.As(err, &throttled) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
+		if err := a.check(contextFrom(t, "10.0.0.7"), "root", "another"); !errors.As(err, &throttled) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
 			t.Errorf("got %v, want a wait", err)
 		}
 		time.Sleep(resetAfter)
@@ -85,13 +85,13 @@ func TestGuessingNames(t *testing.T) {
 	for i := range 2 * freeFailuresPerAddress {
 		name := fmt.Sprint("device", i)
 		b.set(name, "right")
-		if err := a.Check(contextFrom(t, "10.0.0.7"), name, "right"); err != nil {
+		if err := a.check(contextFrom(t, "10.0.0.7"), name, "right"); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 	}
 	before := b.compared.Load()
 	for i := range 1000 {
-		if err := a.Check(contextFrom(t, "10.0.0.9"), fmt.Sprint("nobody", i), "password"); !errors.Is(err, ErrAuthFailed) {
+		if err := a.check(contextFrom(t, "10.0.0.9"), fmt.Sprint("nobody", i), "password"); !errors.Is(err, ErrAuthFailed) {
 			t.Fatal(err)
 		}
 	}
@@ -104,7 +104,7 @@ func TestGuessingNames(t *testing.T) {
 func TestDefaultPasswordIsLocalOnly(t *testing.T) {
 	b := newFakeUsers()
 	a := NewAuthenticator(b, secret, discardLog)
-	token, err := a.Token(t.Context(), "root")
+	token, err := a.tokenFor(t.Context(), "root")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,22 +130,22 @@ func TestThrottleComesBeforeCache(t *testing.T) {
 		b := newFakeUsers()
 		b.set("root", "my own")
 		a := NewAuthenticator(b, secret, discardLog)
-		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
+		if err := a.check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
 			t.Fatal(err)
 		}
 		attacker := contextFrom(t, "10.0.0.9")
 		for n := range freeFailuresPerAccount {
-			_ = a.Check(attacker, "root", fmt.Sprint("guess ", n)) // TestGuessing checks these
+			_ = a.check(attacker, "root", fmt.Sprint("guess ", n)) // TestGuessing checks these
 		}
-		want := a.Check(attacker, "root", "new guess")
+		want := a.check(attacker, "root", "new guess")
 		for _, password := range []string{"my own", "guess 0"} {
-			if got := a.Check(attacker, "root", password); got == nil || got.Error() != want.Error() {
+			if got := a.check(attacker, "root", password); got == nil || got.Error() != want.Error() {
 				t.Errorf("%q: got %v, want %v", password, got, want)
 			}
 		}
 		time.Sleep(maxBackoff)
-		_ = a.Check(attacker, "root", "yet another") // throttled again
-		if err := a.Check(attacker, "root", "my own"); err == nil {
+		_ = a.check(attacker, "root", "yet another") // throttled again
+		if err := a.check(attacker, "root", "my own"); err == nil {
 			t.Error("the correct password bypassed the second wait")
 		}
 	})
@@ -161,12 +161,12 @@ func fillQueue(a *Authenticator) {
 // A full queue counts no attempts, so it must not reveal a cached password either.
 func TestFullQueueComesBeforeCache(t *testing.T) {
 	a := NewAuthenticator(newFakeUsers(), secret, discardLog)
-	if err := a.Check(contextFrom(t, "127.0.0.1"), "root", "taosdata"); err != nil {
+	if err := a.check(contextFrom(t, "127.0.0.1"), "root", "taosdata"); err != nil {
 		t.Fatal(err)
 	}
 	fillQueue(a)
 	for _, password := range []string{"wrong", "taosdata"} {
-		if err := a.Check(contextFrom(t, "127.0.0.9"), "root", password); !errors.Is(err, ErrOverloaded) {
+		if err := a.check(contextFrom(t, "127.0.0.9"), "root", password); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("%q: got %v, want %v", password, err, ErrOverloaded)
 		}
 	}
@@ -201,12 +201,12 @@ func TestRepeatedWrongPasswordDoesNotThrottle(t *testing.T) {
 		for range 24 * 60 {
 			for _, pipe := range []string{"one", "two"} {
 				time.Sleep(31 * time.Second)
-				if err := a.Check(contextFrom(t, "10.0.0.7"), pipe, "old"); !errors.Is(err, ErrAuthFailed) {
+				if err := a.check(contextFrom(t, "10.0.0.7"), pipe, "old"); !errors.Is(err, ErrAuthFailed) {
 					t.Fatalf("got %v, want %v", err, ErrAuthFailed)
 				}
 			}
 		}
-		if err := a.Check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
+		if err := a.check(contextFrom(t, "10.0.0.7"), "root", "my own"); err != nil {
 			t.Errorf("root: %v", err)
 		}
 	})

@@ -9,9 +9,11 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -35,30 +37,39 @@ const (
 // so changing a password invalidates all of the user's tokens.
 const tokenOverhead = 8 + 8 + 16
 
-// Token issues a token for a user whose password has just been checked.
-func (a *Authenticator) Token(ctx context.Context, user string) (string, error) {
-	return a.issueToken(ctx, user, loginToken, tokenLifetime)
+// Token issues a token for a session that has logged in with a password.
+func (a *Authenticator) Token(ctx context.Context, s access.Session) (string, error) {
+	return a.issueToken(ctx, s, loginToken, tokenLifetime)
 }
 
-func (a *Authenticator) issueToken(ctx context.Context, user string, kind tokenKind, lifetime time.Duration) (string, error) {
-	hash, ok := a.users.PasswordHash(user)
-	if !ok {
-		return "", ErrAuthFailed
+// issueToken signs with the hash that the session's password has matched, which may no longer be the current one.
+func (a *Authenticator) issueToken(ctx context.Context, s access.Session, kind tokenKind, lifetime time.Duration) (string, error) {
+	if s.Token {
+		return "", ErrAuthFailed // otherwise a stolen token could be renewed indefinitely
 	}
+	user, account := s.User, s.Login
+	if account == nil { // root on the Unix socket
+		account = new(a.users.User(user))
+	}
+	if kind == displayToken && !account.OnlyReads() {
+		return "", fmt.Errorf("%w: user %s may do more than read; for a wall display, create an account and grant it only READ",
+			ErrAuthFailed, user)
+	}
+
 	a.logFor(user).Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)), "display", kind == displayToken)
 	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(lifetime).Unix()))
 	var nonce [8]byte
 	rand.Read(nonce[:])
 	b = append(append(b, nonce[:]...), user...)
-	return base64.RawURLEncoding.EncodeToString(append(b, a.tokenMAC(kind, b, hash)...)), nil
+	return base64.RawURLEncoding.EncodeToString(append(b, a.tokenMAC(kind, b, *account)...)), nil
 }
 
 // tokenMAC signs the expiry, nonce and user in body, together with the kind and the user's password hash.
-func (a *Authenticator) tokenMAC(kind tokenKind, body []byte, hash string) []byte {
+func (a *Authenticator) tokenMAC(kind tokenKind, body []byte, account meta.User) []byte {
 	mac := hmac.New(sha256.New, a.secret())
 	mac.Write([]byte(kind))
 	mac.Write(body)
-	mac.Write([]byte(hash))
+	mac.Write([]byte(loginVersion(account)))
 	return mac.Sum(nil)[:16]
 }
 
@@ -69,36 +80,37 @@ func (a *Authenticator) tokenMAC(kind tokenKind, body []byte, hash string) []byt
 // An expired, revoked or forged token yields ErrAuthFailed. A string that fits neither format and
 // is not URL-safe base64 yields ErrAuthTaosd.
 func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.Session, err error) {
-	var account string // the claimed user, if enabled; no other bytes of a token are logged
+	var claimed string // the token's user, if enabled; no other bytes of a token are logged
 	b, err := base64.RawURLEncoding.DecodeString(token)
 	if err == nil && len(b) > tokenOverhead {
 		body, sum := b[:len(b)-16], b[len(b)-16:]
-		user := string(body[16:])
-		hash, ok := a.users.PasswordHash(user)
-		if ok {
-			account = user
+		account := a.users.User(string(body[16:]))
+		if account.Enabled {
+			claimed = account.Name
 		}
-		isLogin := hmac.Equal(sum, a.tokenMAC(loginToken, body, hash))
-		isDisplay := !isLogin && hmac.Equal(sum, a.tokenMAC(displayToken, body, hash))
-		if ok && (isLogin || isDisplay) {
+		isLogin := hmac.Equal(sum, a.tokenMAC(loginToken, body, account))
+		isDisplay := !isLogin && hmac.Equal(sum, a.tokenMAC(displayToken, body, account))
+		if account.Enabled && (isLogin || isDisplay) {
 			// The account was read-only when the token was issued, but it may have gained rights since.
-			if isDisplay && !a.users.OnlyReads(user) {
-				a.logRefusedToken(ctx, user, "the account of a display may do more than read")
+			if isDisplay && !account.OnlyReads() {
+				a.logRefusedToken(ctx, claimed, "the account of a display may do more than read")
 				return s, ErrAuthFailed
 			}
 			if time.Now().Unix() >= int64(binary.BigEndian.Uint64(body)) {
-				a.logRefusedToken(ctx, user, "expired")
+				a.logRefusedToken(ctx, claimed, "expired")
 				return s, ErrAuthFailed
 			}
-			return access.Session{User: user, Token: true}, a.accept(ctx, user, hash)
+			s, err = a.accept(ctx, account)
+			s.Token = true
+			return s, err
 		}
 	}
 
 	if user, password, ok := decodeTDengineToken(token); ok {
-		return access.Session{User: user}, a.Check(ctx, user, password)
+		return a.Login(ctx, user, password)
 	}
 
-	a.logRefusedToken(ctx, account, "invalid or revoked")
+	a.logRefusedToken(ctx, claimed, "invalid or revoked")
 	if err != nil {
 		return s, ErrAuthTaosd
 	}

@@ -5,8 +5,9 @@ import (
 	"crypto/sha256"
 	"maps"
 	"net/netip"
-	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file keeps the correct credentials and the known clients of an Authenticator, and passes them
@@ -25,8 +26,8 @@ const knownFor = 30 * 24 * time.Hour
 
 // A credential is the password that matches the stored hash of an account.
 type credential struct {
-	id   fingerprint
-	hash string // the result of Users.PasswordHash
+	id      fingerprint
+	account meta.User // as it was when the password was checked
 }
 
 // knownClient is the state of a login that has succeeded.
@@ -57,27 +58,24 @@ type sharedAccount struct {
 	Clients     map[netip.Prefix]time.Time // the values are knownClient.lastDay
 }
 
+func hashDigest(account meta.User) [sha256.Size]byte {
+	return sha256.Sum256([]byte(loginVersion(account)))
+}
+
 // rememberLocked records a login that has succeeded on the given day, on this host or another.
-func (a *Authenticator) rememberLocked(l login, user, hash string, day time.Time) {
+func (a *Authenticator) rememberLocked(l login, account meta.User, day time.Time) {
 	if !day.After(a.mu.knownClients[l].lastDay) {
 		return
 	}
 	// The account may have changed while the password waited to be hashed.
-	if !a.isCurrent(user, hash) {
+	if !a.isCurrent(account) {
 		return
 	}
 
-	user = strings.Clone(user) // a substring would keep the password alive
-	a.mu.verified[user] = credential{l.id, hash}
+	a.mu.verified[account.Name] = credential{l.id, account}
 	a.mu.sequence++
-	putBounded(a.mu.knownClients, maxKnownClients, l, knownClient{user, day, a.mu.sequence})
+	putBounded(a.mu.knownClients, maxKnownClients, l, knownClient{account.Name, day, a.mu.sequence})
 	a.changed.Notify()
-}
-
-// isCurrent reports whether the user may log in, and has the given stored hash.
-func (a *Authenticator) isCurrent(user, hash string) bool {
-	current, enabled := a.users.PasswordHash(user)
-	return enabled && current == hash
 }
 
 // ForgetRevoked removes the fingerprints of accounts that were dropped, disabled or given a new password.
@@ -85,7 +83,7 @@ func (a *Authenticator) isCurrent(user, hash string) bool {
 func (a *Authenticator) ForgetRevoked() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.mu.verified, func(user string, c credential) bool { return !a.isCurrent(user, c.hash) })
+	maps.DeleteFunc(a.mu.verified, func(_ string, c credential) bool { return !a.isCurrent(c.account) })
 	maps.DeleteFunc(a.mu.knownClients, func(l login, k knownClient) bool { return a.mu.verified[k.user].id != l.id })
 }
 
@@ -117,7 +115,7 @@ func (a *Authenticator) loginsAfter(sequence uint64) SharedLogins {
 			continue
 		}
 		if _, listed := accounts[k.user]; !listed {
-			accounts[k.user] = sharedAccount{l.id, sha256.Sum256([]byte(a.mu.verified[k.user].hash)), map[netip.Prefix]time.Time{}}
+			accounts[k.user] = sharedAccount{l.id, hashDigest(a.mu.verified[k.user].account), map[netip.Prefix]time.Time{}}
 		}
 		accounts[k.user].Clients[l.from] = k.lastDay
 	}
@@ -130,14 +128,14 @@ func (a *Authenticator) AdoptLogins(logins SharedLogins) (complete bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	complete = true
-	for user, account := range logins.Accounts {
-		hash, _ := a.users.PasswordHash(user)
-		if sha256.Sum256([]byte(hash)) != account.HashDigest {
+	for user, shared := range logins.Accounts {
+		account := a.users.User(user)
+		if hashDigest(account) != shared.HashDigest {
 			complete = false
 			continue
 		}
-		for from, day := range account.Clients {
-			a.rememberLocked(login{account.Fingerprint, from}, user, hash, day)
+		for from, day := range shared.Clients {
+			a.rememberLocked(login{shared.Fingerprint, from}, account, day)
 		}
 	}
 	return complete

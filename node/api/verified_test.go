@@ -26,7 +26,7 @@ func newLoginHost() loginHost {
 
 func (h loginHost) mustAccept(t *testing.T, from, password string) {
 	t.Helper()
-	if err := h.Check(contextFrom(t, from), "app", password); err != nil {
+	if err := h.check(contextFrom(t, from), "app", password); err != nil {
 		t.Fatalf("password %q from %s: %v", password, from, err)
 	}
 }
@@ -35,7 +35,7 @@ func (h loginHost) mustAccept(t *testing.T, from, password string) {
 func (h loginHost) guessUntilThrottled(t *testing.T, from string) (err error) {
 	t.Helper()
 	for n := range freeFailuresPerAccount + 1 {
-		err = h.Check(contextFrom(t, from), "app", fmt.Sprint("guess ", n))
+		err = h.check(contextFrom(t, from), "app", fmt.Sprint("guess ", n))
 	}
 	if _, throttled := errors.AsType[*TooManyGuessesError](err); !throttled {
 		t.Fatalf("guesses from %s: got %v, want a wait", from, err)
@@ -97,7 +97,7 @@ func TestRevocationEndsSharedLogin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a, b := sharedPair(t)
 			open := contextFrom(t, "10.0.0.7")
-			if err := errors.Join(b.Check(open, "app", "right"), checkLogin(open)); err != nil {
+			if err := errors.Join(b.check(open, "app", "right"), checkLogin(open)); err != nil {
 				t.Fatal(err)
 			}
 
@@ -108,7 +108,7 @@ func TestRevocationEndsSharedLogin(t *testing.T) {
 			if err := checkLogin(open); !errors.Is(err, ErrAuthFailed) {
 				t.Errorf("open connection: got %v, want %v", err, ErrAuthFailed)
 			}
-			if err := b.Check(contextFrom(t, "10.0.0.7"), "app", "right"); !errors.Is(err, ErrAuthFailed) {
+			if err := b.check(contextFrom(t, "10.0.0.7"), "app", "right"); !errors.Is(err, ErrAuthFailed) {
 				t.Errorf("new connection: got %v, want %v", err, ErrAuthFailed)
 			}
 
@@ -126,14 +126,14 @@ func TestLoginDuringCreationIsNotRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		users := pausedUsers{newFakeUsers(), make(chan struct{})}
 		a := NewAuthenticator(users, secret, discardLog)
-		go a.Check(t.Context(), "app", "right") // either result is correct
+		go a.check(t.Context(), "app", "right") // either result is correct
 		synctest.Wait()
 		users.set("app", "right")
 		close(users.resume)
 		synctest.Wait()
 
 		delete(users.users, "app")
-		if err := a.Check(t.Context(), "app", "right"); !errors.Is(err, ErrAuthFailed) {
+		if err := a.check(t.Context(), "app", "right"); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("got %v, want %v", err, ErrAuthFailed)
 		}
 	})
@@ -163,13 +163,13 @@ func TestSharedLoginIsNoOracle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b := sharedPair(t)
 		want := b.guessUntilThrottled(t, "10.0.0.9")
-		if got := b.Check(contextFrom(t, "10.0.0.9"), "app", "right"); got == nil || got.Error() != want.Error() {
+		if got := b.check(contextFrom(t, "10.0.0.9"), "app", "right"); got == nil || got.Error() != want.Error() {
 			t.Errorf("throttled address: got %v, want %v", got, want)
 		}
 		_ = b.guessUntilThrottled(t, "10.0.0.7") // it checks the error
 
 		fillQueue(b.Authenticator)
-		if err := b.Check(contextFrom(t, "10.0.0.8"), "app", "right"); !errors.Is(err, ErrOverloaded) {
+		if err := b.check(contextFrom(t, "10.0.0.8"), "app", "right"); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("unknown client and a full queue: got %v, want %v", err, ErrOverloaded)
 		}
 		b.mustAccept(t, "10.0.0.7", "right")
@@ -196,7 +196,7 @@ func TestKnownClientExpires(t *testing.T) {
 
 		fillQueue(b.Authenticator)
 		b.mustAccept(t, "10.0.0.7", "right")
-		if err := b.Check(contextFrom(t, "10.0.0.8"), "app", "right"); !errors.Is(err, ErrOverloaded) {
+		if err := b.check(contextFrom(t, "10.0.0.8"), "app", "right"); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("former client: got %v, want %v", err, ErrOverloaded)
 		}
 	})
@@ -236,14 +236,14 @@ func TestSharedLoginsFormat(t *testing.T) {
 		a := newLoginHost()
 		a.process = "P"
 		a.mustAccept(t, "10.0.0.7", "right")
-		if err := a.Check(t.Context(), "app", "right"); err != nil {
+		if err := a.check(t.Context(), "app", "right"); err != nil {
 			t.Fatal(err)
 		}
 
 		const want = `{"Cursor":{"Process":"P","Sequence":2},"Accounts":{"app":{"Fingerprint":` +
-			`[13,136,209,35,89,221,68,189,47,112,186,69,179,48,195,142,212,247,224,163,163,128,64,20,173,164,231,186,12,208,251,78],` +
+			`[3,181,254,101,154,181,210,107,111,46,65,44,47,36,217,243,159,17,77,183,108,38,87,174,222,159,46,36,192,84,223,25],` +
 			`"HashDigest":` +
-			`[115,198,73,58,130,4,141,244,33,50,38,227,78,54,48,219,205,102,116,171,246,217,34,74,38,253,251,82,45,88,117,185],` +
+			`[90,11,12,110,63,162,91,249,63,246,230,251,126,161,192,188,171,200,3,50,223,63,10,209,200,253,236,178,188,122,44,1],` +
 			`"Clients":{"":"2000-01-01T00:00:00Z","10.0.0.7/32":"2000-01-01T00:00:00Z"}}}}`
 		if got, err := json.Marshal(a.fetch(t, LoginCursor{})); err != nil || string(got) != want {
 			t.Errorf("got %s, %v\nwant %s", got, err, want)
@@ -264,7 +264,7 @@ func TestColdStartRefusesNoGateway(t *testing.T) {
 	results := make(chan error, gateways)
 	for waiting := gateways; waiting > 0; waiting -= maxUnknown {
 		for n := range gateways {
-			go func() { results <- a.Check(contextFrom(t, "10.0.0.7"), fmt.Sprint("gateway", n), "right") }()
+			go func() { results <- a.check(contextFrom(t, "10.0.0.7"), fmt.Sprint("gateway", n), "right") }()
 		}
 		queued := min(waiting, maxUnknown)
 		for n := range gateways {

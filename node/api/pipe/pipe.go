@@ -388,6 +388,7 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte, wi
 // importUsers creates those users and grants of a source that this cluster lacks. It ignores
 // grants that go beyond the databases that the pipe's own account may replicate.
 func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte, _ int) (any, error) {
+	ctx = rpc.WithWriter(ctx, h.host.View(), s.User) // a long import ends with the account's password or rights
 	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}

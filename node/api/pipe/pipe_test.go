@@ -43,10 +43,9 @@ func (*fakeSink) RecordHandshake(replication.HandshakeRequest)    {}
 func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view, nil }
 func (*fakeSink) Now() time.Time                                { return time.Now() }
 func (*fakeSink) Origin() id.Cluster                            { return 2 }
-func (*fakeSink) PasswordHash(string) (string, bool)            { return "hash", true }
-func (*fakeSink) OnlyReads(string) bool                         { return false }
-func (*fakeSink) HasDefaultPassword(string) bool                { return false }
-func (*fakeSink) VerifyPassword(_, password string) bool        { return password == "right" }
+
+func (*fakeSink) User(name string) meta.User                       { return meta.User{Name: name, Enabled: true} }
+func (*fakeSink) VerifyPassword(_ meta.User, password string) bool { return password == "right" }
 
 func (*fakeSink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
 	return nil, &outcome.NoMasterError{Group: g}
@@ -122,7 +121,7 @@ type slowSink struct {
 	resume chan struct{}
 }
 
-func (s slowSink) VerifyPassword(string, string) bool {
+func (s slowSink) VerifyPassword(meta.User, string) bool {
 	<-s.resume
 	return true
 }
@@ -134,7 +133,10 @@ func TestFullLoginQueueIsNoRefusal(t *testing.T) {
 	h := &handler{auth: api.NewAuthenticator(s, nil, discardLog), host: s}
 	results := make(chan error, 90)
 	for n := range cap(results) {
-		go func() { results <- h.auth.Check(t.Context(), fmt.Sprint("site", n), "right") }()
+		go func() {
+			_, err := h.auth.Login(t.Context(), fmt.Sprint("site", n), "right")
+			results <- err
+		}()
 	}
 	if err := <-results; !errors.Is(err, api.ErrOverloaded) {
 		t.Fatalf("got %v, want a full queue", err)

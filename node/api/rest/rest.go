@@ -140,7 +140,8 @@ func (h *Handler) serveLogin(w http.ResponseWriter, r *http.Request) {
 		h.sendCode(w, http.StatusBadRequest, errcode.BadLoginPath, err.Error())
 		return
 	}
-	if err := h.auth.Check(r.Context(), user, password); errors.Is(err, api.ErrOverloaded) {
+	session, err := h.auth.Login(r.Context(), user, password)
+	if errors.Is(err, api.ErrOverloaded) {
 		h.fail(w, err, time.Now())
 		return
 	} else if err != nil {
@@ -148,7 +149,7 @@ func (h *Handler) serveLogin(w http.ResponseWriter, r *http.Request) {
 		h.sendCode(w, http.StatusUnauthorized, errcode.LoginFailed, err.Error())
 		return
 	}
-	token, err := h.auth.Token(r.Context(), user)
+	token, err := h.auth.Token(r.Context(), session)
 	if err != nil {
 		h.sendCode(w, http.StatusUnauthorized, errcode.LoginFailed, err.Error())
 		return

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -27,11 +28,9 @@ import (
 // users implements api.Users with the single account root.
 type users struct{}
 
-func (users) PasswordHash(user string) (string, bool) { return "hash", user == "root" }
-func (users) OnlyReads(string) bool                   { return false }
-func (users) HasDefaultPassword(string) bool          { return false }
-func (users) VerifyPassword(user, password string) bool {
-	return user == "root" && password == "taosdata"
+func (users) User(name string) meta.User { return meta.User{Name: name, Enabled: name == "root"} }
+func (users) VerifyPassword(account meta.User, password string) bool {
+	return account.Enabled && password == "taosdata"
 }
 
 // runner returns a preset result and records the last session and statement.

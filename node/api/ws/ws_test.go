@@ -16,6 +16,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -44,10 +45,11 @@ func (h *testServer) Accept() (net.Conn, error) {
 	return remoteConn{c}, err
 }
 
-func (h *testServer) PasswordHash(string) (string, bool)     { return "hash", !h.revoked.Load() }
-func (h *testServer) OnlyReads(string) bool                  { return false }
-func (h *testServer) HasDefaultPassword(user string) bool    { return user == "root" }
-func (h *testServer) VerifyPassword(_, password string) bool { return password == "secret" }
+func (h *testServer) User(name string) meta.User {
+	return meta.User{Name: name, Enabled: !h.revoked.Load(), Default: name == "root"}
+}
+
+func (h *testServer) VerifyPassword(_ meta.User, password string) bool { return password == "secret" }
 
 // run returns no rows. The statement BLOCK first waits until it is cancelled.
 func (h *testServer) run(ctx context.Context, _ access.Session, text []byte) (*query.Result, error) {
