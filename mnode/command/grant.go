@@ -183,6 +183,9 @@ func restoreDatabaseGrants(v *meta.View, t meta.TrashedDatabase, newName string,
 	for _, s := range v.SavedGrants {
 		if s.In(t.Database) && (!s.WithDatabase || s.Dropped == t.Dropped) {
 			s.Database = newName
+			if v.IsAlarmOwnerGrant(s.Grant) {
+				continue
+			}
 			if s.WithDatabase {
 				GrantRights{s.User, s.Grant}.apply(v, now) // beyond maxGrants the grant is lost
 				continue

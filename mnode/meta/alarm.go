@@ -4,11 +4,25 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// AlarmDatabase holds the history of the alarms on values. Only a super user may create it.
+// AlarmDatabase holds the history of the alarms on values. It receives values from all other databases, and the alerts
+// depend on its tables. Therefore only a super user may create it, and it has no owner.
 const AlarmDatabase = "alarm_log"
+
+// OwnerGrant returns the grant that an ordinary account gets on a database that it creates.
+func OwnerGrant(database string) Grant {
+	return Grant{Database: database, Read: true, Write: true, Replicate: true}
+}
+
+// IsAlarmOwnerGrant reports whether g would make its account the owner of AlarmDatabase. A pipe could obtain
+// that grant from release 0.5.0. Level 6 removes it, and neither UNDROP, a backup nor a pipe brings it back.
+func (v *View) IsAlarmOwnerGrant(g Grant) bool {
+	owner := OwnerGrant(AlarmDatabase).Privileges()
+	return v.Level.Has(level.Sixth) && g.Database == AlarmDatabase && g.Privileges()&owner == owner
+}
 
 // An Alarm is the definition of an alarm on values; see package node/valuealarm. It outlives its table and its
 // database, so that their loss is reported.
