@@ -43,7 +43,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		return m.splitDatabase(ctx, request, x)
 	case command.Define:
 		return m.define(ctx, request, x)
-	case command.BeginAttempt, command.EndAttempt:
+	case command.BeginAttempt, command.EndAttempt, command.AddFastHashes:
 		request = meta.Request{} // they are idempotent, and would displace the results of statements
 	case command.DropDnode:
 		if d, ok := m.mnode.View().Dnode(x.Dnode); ok && d.UUID == m.cfg.Self {

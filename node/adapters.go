@@ -23,7 +23,10 @@ import (
 // Node.url gives the server's address.
 
 // users looks up accounts in this host's View.
-type users struct{ host *host.Host }
+type users struct {
+	host *host.Host
+	*passwordConverter
+}
 
 // User implements api.Users.
 func (u users) User(name string) meta.User {

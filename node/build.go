@@ -327,7 +327,8 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		return err
 	}
 
-	auth := api.NewAuthenticator(users{n.host}, func() []byte {
+	n.converter = newPasswordConverter(n.host, n.log)
+	auth := api.NewAuthenticator(users{n.host, n.converter}, func() []byte {
 		secret, _ := n.host.Secrets()
 		return secret[:]
 	}, n.log)

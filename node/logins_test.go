@@ -3,6 +3,7 @@ package node_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -119,6 +122,60 @@ func TestRevocationEndsLoginsOnBothHosts(t *testing.T) {
 			}
 		}
 		awaitVerified(t, 1, cl.Hosts...)
+	}
+}
+
+// TestGeneratedPasswordsSurviveBlackout has a collector with a password of release 0.5.0, and a program with a new one.
+func TestGeneratedPasswordsSurviveBlackout(t *testing.T) {
+	t.Parallel()
+	cl := testhost.StartPair(t)
+	a := cl.Hosts[0]
+	passwords := map[string]string{"line2": rand.Text(), "grafana": meta.GeneratePassword()}
+	cl.Exec("CREATE DATABASE plant REPLICA 2", "CREATE USER grafana PASS '"+passwords["grafana"]+"'",
+		"CREATE USER line2 PASS '"+passwords["line2"]+"' SYSINFO 0", "GRANT INSERT ON plant.* TO line2")
+
+	// The conversion ends neither a connection nor a token.
+	socket := wstest.Login(t, a.HTTP, "line2", passwords["line2"])
+	var token struct{ Desc string }
+	if _, answer := cl.Request(http.MethodGet, "/rest/login/line2/"+passwords["line2"], ""); json.Unmarshal([]byte(answer), &token) != nil {
+		t.Fatal(answer)
+	}
+	for i := range cl.Hosts {
+		await(t, "line2 is converted", func() bool { return cl.Services(i).Access.UserOf(access.Session{User: "line2"}).FastHash != "" })
+	}
+	if reply := socket.Call("get_server_info", nil); reply.Code != 0 {
+		t.Errorf("the WebSocket: %+v", reply)
+	}
+	r, _ := http.NewRequest(http.MethodPost, "http://"+a.HTTP+"/rest/sql", strings.NewReader("SHOW DATABASES"))
+	r.Header.Set("Authorization", "Taosd "+token.Desc)
+	if _, answer := testhost.Do(t, r); !strings.Contains(answer, "plant") {
+		t.Errorf("the token: %s", answer)
+	}
+
+	for _, h := range cl.Hosts {
+		h.Stop()
+	}
+	for _, h := range cl.Hosts {
+		h.Start()
+	}
+	cl.AwaitHealthy()
+	for _, h := range cl.Hosts {
+		before := loginMetric(t, h, "tnode_password_hashes_total")
+		for user, password := range passwords {
+			if status := loginStatus(t, h, user, password); status != http.StatusOK {
+				t.Errorf("%s: status %d", user, status)
+			}
+		}
+		if hashes := loginMetric(t, h, "tnode_password_hashes_total") - before; hashes != 0 {
+			t.Errorf("%d slow hashes, want 0", hashes)
+		}
+	}
+
+	for user, password := range passwords {
+		cl.Exec("ALTER USER " + user + " PASS 'a typed one'")
+		if status := loginStatus(t, a, user, password); status != http.StatusUnauthorized {
+			t.Errorf("the former password of %s gets status %d", user, status)
+		}
 	}
 }
 

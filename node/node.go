@@ -130,6 +130,7 @@ type Node struct {
 	lateDrops   *pipes.LateDrops
 	server      *api.Server
 	logins      *loginExchange
+	converter   *passwordConverter
 	components  *components // starts and stops the goroutines of the above
 
 	clusterSettings *settings.Service
@@ -353,6 +354,7 @@ func (n *Node) start() error {
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("logins", n.logins.run)
+	n.components.start("password conversion", n.converter.run)
 	n.components.start("settings", n.clusterSettings.Run)
 	if n.config.Secrets.CA != nil {
 		n.components.start("names", n.names.Run)

@@ -7,7 +7,6 @@ package collector
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // Add creates the account and the database of a collector, and writes its configuration to out and
@@ -74,7 +74,7 @@ func newConfig(o Options, status *client.Status) (config, error) {
 	if err != nil {
 		return config{}, err
 	}
-	cfg := config{Options: o, URLs: urls, Password: rand.Text()}
+	cfg := config{Options: o, URLs: urls, Password: meta.GeneratePassword()}
 	cfg.Path = cmp.Or(o.Path, defaultPaths[o.Program])
 	cfg.CA = cmdline.OnlyCertificates(o.CA)
 	if cfg.CA != "" {

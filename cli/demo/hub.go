@@ -2,7 +2,6 @@ package demo
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -12,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/pipe"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file is the scenario of tnode demo hub. Three ships send their rows to a hub. One loses its
@@ -61,7 +61,7 @@ func (hs *hubScenario) run(ctx context.Context, dir string, keep bool) (err erro
 
 	passwords := make([]string, len(hs.ships))
 	for i, address := range []string{hubAddress, hubAddress, hs.link.address} {
-		passwords[i] = rand.Text()
+		passwords[i] = meta.GeneratePassword()
 		if err := hs.prepare(ctx, hs.ships[i], passwords[i]); err != nil {
 			return err
 		}

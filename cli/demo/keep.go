@@ -2,13 +2,13 @@ package demo
 
 import (
 	"context"
-	"crypto/rand"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file supplies a cluster that the demo leaves running with live data. The writer is a process
@@ -27,7 +27,7 @@ func consoleHelp(host *process) string {
 
 // startWriter starts a process that runs WriteLiveData and outlives the demo.
 func (r *rig) startWriter(ctx context.Context, c *client.Client) (*process, error) {
-	password := rand.Text()
+	password := meta.GeneratePassword()
 	if err := os.WriteFile(filepath.Join(r.dir, writerPasswordFile), []byte(password), 0o600); err != nil {
 		return nil, err
 	}

@@ -108,7 +108,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 	if renew || sink.ExplicitUser || !slices.Contains(accounts, name) {
 		var suffix [2]byte
 		rand.Read(suffix[:]) // never fails
-		password := rand.Text()
+		password := meta.GeneratePassword()
 		name = fmt.Sprintf("%s%x", sql.PipeAccountPrefix(s.source.id, s.name), suffix)
 		options = credentials(name, password)
 		s.sinkSetup = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}

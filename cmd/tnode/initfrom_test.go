@@ -16,11 +16,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
+
+var displayPassword = meta.GeneratePassword()
 
 // newRecoveryKey returns a file with a new key. Unless h is nil, its cluster uses the key.
 func newRecoveryKey(t *testing.T, h *programs.Process) string {
@@ -97,7 +100,7 @@ func TestRebuildPair(t *testing.T) {
 		"CREATE TABLE plant.oven (ts TIMESTAMP, v INT, w INT)", "CREATE ALARM no_column ON plant.oven WHEN w > 1",
 		"ALTER TABLE plant.oven DROP COLUMN w",
 		"CREATE USER chief PASS 'first-Secret-1'", "ALTER USER chief SUPER 1",
-		"CREATE USER display PASS 'second-Secret-1' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
+		"CREATE USER display PASS '" + displayPassword + "' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
 		"CREATE PIPE office WITH SINK ('sink.node-urls'='127.0.0.1:1', 'sink.password'='sink-Secret-1')",
 		"ALTER DATABASE archive READONLY 1", "ALTER CLUSTER NAME 'North'", "ALTER CLUSTER SET maxFutureTime '2h'", "ALTER CLUSTER SET keep '40'",
 		"ALTER DNODE 1 LABELS 'dc=east'", "ALTER DNODE 2 LABELS 'dc=west,rack=7'",
@@ -175,7 +178,7 @@ func TestRebuildPair(t *testing.T) {
 	programs.AwaitCell(t, local, "SHOW ALARM RULES", "create_time", "2026-01-0")
 	programs.AwaitCell(t, local, "SHOW VALUE ALARMS", "reading", "v=2.5")
 	checkData(t, local, "SHOW GRANTS", grants)
-	for user, password := range map[string]string{"root": "root-Secret-1", "chief": "first-Secret-1", "display": "second-Secret-1"} {
+	for user, password := range map[string]string{"root": "root-Secret-1", "chief": "first-Secret-1", "display": displayPassword} {
 		config := client.DefaultConfig()
 		config.User, config.Password = user, password
 		remote := programs.DialWith(t, config, a)
@@ -196,6 +199,9 @@ func TestRebuildPair(t *testing.T) {
 	pipe := state.Records.Pipes[0]
 	if state.Name != "North" || len(state.Records.Users) != 4 || !pipe.Stopped || pipe.Sink.Password != "sink-Secret-1" {
 		t.Errorf("the next backup has %+v", state)
+	}
+	if display := state.Records.Users[1]; !display.MatchesFastHash(displayPassword) || a.CountLog("converted")+b.CountLog("converted") > 0 {
+		t.Errorf("the rebuild has lost a fast hash: %+v", display)
 	}
 	if hosts := state.Host.Hosts; state.Records.PrimarySite != "west" || hosts[a.Peer] != "dc=east" || !strings.Contains(hosts[b.Peer], "rack=7") {
 		t.Errorf("the primary site is %q, and the labels are %v", state.Records.PrimarySite, hosts)

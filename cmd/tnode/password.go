@@ -17,10 +17,11 @@ import (
 	"golang.org/x/term"
 
 	"github.com/tarbitrator/tarbitrator/cli/cmdline"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
-// This file implements tnode password, which resets a password through the local Unix socket.
+// This file implements tnode password, which resets a password through the local Unix socket, or generates one.
 
 // passwordCommand returns the command that resets a lost password.
 func passwordCommand() *cli.Command {
@@ -28,15 +29,21 @@ func passwordCommand() *cli.Command {
 		Name: "password", Usage: "set or reset the password of root or another user",
 		Description: "Run it on a running data host, as root or as the user that runs tnode. " +
 			"Access to the data directory replaces the old password.\n" +
-			"The new password is read from a prompt, or from the first line of standard input.",
+			"The new password is read from a prompt, or from the first line of standard input.\n" +
+			"Give a program a password from --generate, which is quick to check and never waits behind wrong ones.",
 		Flags: []cli.Flag{
 			localConfigFlag(),
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "reset the password of `USER`", Value: "root"},
+			&cli.BoolFlag{Name: "generate", Usage: "only print a new random password, for CREATE USER or this command; needs no host"},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() { // do not echo the argument: it may be the password
 				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; "+
 					"enter it at the prompt"), false)
+			}
+
+			if c.Bool("generate") {
+				return printGeneratedPassword(c)
 			}
 
 			config, err := runningHost(c)
@@ -56,6 +63,14 @@ func passwordCommand() *cli.Command {
 			return nil
 		},
 	}
+}
+
+func printGeneratedPassword(c *cli.Context) error {
+	if c.IsSet("user") {
+		return usage(c, errors.New("--generate changes no account: omit --user, and pass the output to tnode password -u USER"), false)
+	}
+	_, err := fmt.Fprintln(c.App.Writer, meta.GeneratePassword())
+	return err
 }
 
 // newPassword prompts for a password twice. If standard input is not a terminal, it reads one line.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -79,18 +80,24 @@ func TestRestoreUsers(t *testing.T) {
 func TestRecoveryKeyProtectsPasswordHashes(t *testing.T) {
 	t.Parallel()
 	h, c := startWithThreeDays(t)
-	programs.Query(t, c, "CREATE USER anna PASS 'first-Secret-1'")
+	password := meta.GeneratePassword()
+	programs.Query(t, c, "CREATE USER anna PASS '"+password+"'")
 	key, file := newRecoveryKey(t, h), filepath.Join(t.TempDir(), "all")
 	mustRunTnode(t, "backup", "-h", h.HTTP, file)
-	if manifest := contentOf(t, filepath.Join(file, "whole")); !bytes.Contains(manifest, []byte("anna")) || bytes.Contains(manifest, []byte("argon2")) {
+	manifest := contentOf(t, filepath.Join(file, "whole"))
+	hasHash := bytes.Contains(manifest, []byte("argon2")) || bytes.Contains(manifest, []byte("fast_hash"))
+	if hasHash || !bytes.Contains(manifest, []byte("anna")) {
 		t.Errorf("the manifest lacks the user, or has a hash: %s", manifest)
 	}
 	programs.Query(t, c, "DROP USER anna")
 	checkTnodeFails(t, "add --recovery-key", "restore", "-h", h.HTTP, "--users", file)
 	checkTnodeFails(t, "does not fit", "restore", "-h", h.HTTP, "--users", "--recovery-key", newRecoveryKey(t, nil), file)
 	mustRunTnode(t, "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
+	if anna := savedState(t, h, key).Records.Users[0]; !anna.MatchesFastHash(password) {
+		t.Errorf("the restored account lacks its fast hash: %+v", anna)
+	}
 	config := client.DefaultConfig()
-	config.User, config.Password = "anna", "first-Secret-1"
+	config.User, config.Password = "anna", password
 	programs.Query(t, programs.DialWith(t, config, h), "SHOW DATABASES")
 	editManifest(t, file, func(m *backup.Manifest) { m.Users[0].Grants = []backup.Grant{{Read: true}} })
 	checkTnodeFails(t, "the backup was altered", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)

@@ -18,7 +18,8 @@ type User struct {
 	CreateDB bool    `json:"createdb"`
 	Grants   []Grant `json:"grants,omitempty"`
 
-	ImportUsers bool `json:"importusers,omitempty"`
+	ImportUsers bool   `json:"importusers,omitempty"`
+	FastHash    string `json:"fast_hash,omitempty"` // only of a generated password; empty if Hash is
 }
 
 // Grant is a right on one table, one database or all databases.

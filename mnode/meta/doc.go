@@ -9,7 +9,7 @@
 // its invariants.
 //
 // Views are stored and sent as JSON, so the field names of all records are part of the format. The
-// package does no I/O and reads no clock. Only [HashPassword] and [View.NextHistory] are random;
+// package does no I/O and reads no clock. Only [HashPassword], [GeneratePassword] and [View.NextHistory] are random;
 // they prepare commands and are never called while one is applied.
 //
 // A host is identified by its "directory", the UUID of its data directory, and not by its address.

@@ -62,6 +62,8 @@ type Users interface {
 	User(name string) meta.User
 	// VerifyPassword is meta.User.VerifyPassword, which is slow on purpose.
 	VerifyPassword(account meta.User, password string) bool
+	// AddFastHash reports the correct, generated password of an account that lacks its fast hash. It must not block.
+	AddFastHash(account meta.User, password string)
 }
 
 const (
@@ -238,8 +240,8 @@ func (a *Authenticator) Collect(t *Scrape) {
 	verified := len(a.mu.verified)
 	a.mu.Unlock()
 
-	t.Gauge("tnode_verified_accounts", "Accounts whose password this host accepts without hashing it.").Sample(float64(verified))
-	t.Counter("tnode_password_hashes_total", "Client passwords that this host has hashed.").Sample(float64(a.hashes.Load()))
+	t.Gauge("tnode_verified_accounts", "Accounts whose slowly hashed password this host has cached as correct.").Sample(float64(verified))
+	t.Counter("tnode_password_hashes_total", "Client passwords that this host has checked with the slow hash.").Sample(float64(a.hashes.Load()))
 	a.throttle.collect(t)
 }
 
@@ -247,8 +249,16 @@ func (a *Authenticator) Collect(t *Scrape) {
 // After an error, the session only names the claimed user.
 func (a *Authenticator) Login(ctx context.Context, user, password string) (access.Session, error) {
 	account := a.users.User(user)
+	if account.MatchesFastHash(password) {
+		return a.accept(ctx, account)
+	}
+
+	// A wrong generated password takes this path too. A quicker refusal would reveal that the account exists.
 	if err := a.compare(ctx, user, password, account); err != nil {
 		return access.Session{User: user}, err
+	}
+	if account.IsGenerated(password) {
+		a.users.AddFastHash(account, password)
 	}
 	return a.accept(ctx, account)
 }

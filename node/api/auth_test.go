@@ -23,9 +23,10 @@ import (
 
 // fakeUsers implements Users with trivial hashes, and counts the password comparisons.
 type fakeUsers struct {
-	mu       sync.Mutex
-	users    map[string]meta.User
-	compared atomic.Int64
+	mu        sync.Mutex
+	users     map[string]meta.User
+	toConvert []string // the accounts that were passed to AddFastHash
+	compared  atomic.Int64
 }
 
 func (b *fakeUsers) User(name string) meta.User {
@@ -37,6 +38,21 @@ func (b *fakeUsers) User(name string) meta.User {
 func (b *fakeUsers) VerifyPassword(account meta.User, password string) bool {
 	b.compared.Add(1)
 	return account.Enabled && account.Hash == "hash of "+password
+}
+
+func (b *fakeUsers) AddFastHash(account meta.User, _ string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.toConvert = append(b.toConvert, account.Name)
+}
+
+// change modifies an account.
+func (b *fakeUsers) change(user string, change func(*meta.User)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	account := b.users[user]
+	change(&account)
+	b.users[user] = account
 }
 
 func (b *fakeUsers) set(user, password string) {

@@ -44,6 +44,7 @@ func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view
 func (*fakeSink) Now() time.Time                                { return time.Now() }
 func (*fakeSink) Origin() id.Cluster                            { return 2 }
 
+func (*fakeSink) AddFastHash(meta.User, string)                    {}
 func (*fakeSink) User(name string) meta.User                       { return meta.User{Name: name, Enabled: true} }
 func (*fakeSink) VerifyPassword(_ meta.User, password string) bool { return password == "right" }
 

@@ -28,7 +28,8 @@ import (
 // users implements api.Users with the single account root.
 type users struct{}
 
-func (users) User(name string) meta.User { return meta.User{Name: name, Enabled: name == "root"} }
+func (users) AddFastHash(meta.User, string) {}
+func (users) User(name string) meta.User    { return meta.User{Name: name, Enabled: name == "root"} }
 func (users) VerifyPassword(account meta.User, password string) bool {
 	return account.Enabled && password == "taosdata"
 }

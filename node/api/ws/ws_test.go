@@ -49,6 +49,7 @@ func (h *testServer) User(name string) meta.User {
 	return meta.User{Name: name, Enabled: !h.revoked.Load(), Default: name == "root"}
 }
 
+func (h *testServer) AddFastHash(meta.User, string)                    {}
 func (h *testServer) VerifyPassword(_ meta.User, password string) bool { return password == "secret" }
 
 // run returns no rows. The statement BLOCK first waits until it is cancelled.

@@ -33,7 +33,7 @@ func (b *Service) RestoreUser(ctx context.Context, s access.Session, saved forma
 		return err
 	}
 	c := command.RestoreUser{User: command.CreateUser{
-		Name: saved.Name, Hash: saved.Hash, Default: saved.Default,
+		Name: saved.Name, Hash: saved.Hash, FastHash: b.cluster.View().StorableFastHash(saved.FastHash), Default: saved.Default,
 		Account: command.Account{
 			Enable:      &saved.Enabled,
 			Sysinfo:     &saved.Sysinfo,

@@ -39,7 +39,7 @@ func (s *Service) Save(manifestSum []byte, newSchedule string) (*backup.Rebuild,
 		return saved, users, nil
 	}
 	for i := range users {
-		users[i].Hash = ""
+		users[i].Hash, users[i].FastHash = "", ""
 	}
 
 	host, err := s.Offer()
@@ -63,6 +63,7 @@ func PlainUsers(all []meta.User) (users []backup.User) {
 		saved := backup.User{
 			Name:        u.Name,
 			Hash:        u.Hash,
+			FastHash:    u.FastHash,
 			Default:     u.Default,
 			Enabled:     u.Enabled,
 			Sysinfo:     u.Sysinfo,
@@ -172,7 +173,7 @@ func (s *Service) exec(ctx context.Context, c command.Command, harmless ...uint1
 
 func userCommand(v *meta.View, u meta.User) command.Command {
 	if u.IsRoot() {
-		return command.AlterUser{Name: u.Name, Hash: u.Hash, Default: u.Default}
+		return command.AlterUser{Name: u.Name, Hash: u.Hash, FastHash: u.FastHash, Default: u.Default}
 	}
 	lacksDatabase := func(g meta.Grant) bool {
 		_, exists := v.Database(g.Database)
@@ -180,7 +181,7 @@ func userCommand(v *meta.View, u meta.User) command.Command {
 	}
 	account := command.Account{Enable: &u.Enabled, Sysinfo: &u.Sysinfo, CreateDB: &u.CreateDB, ImportUsers: &u.ImportUsers, Super: &u.Super}
 	return command.RestoreUser{
-		User:   command.CreateUser{Name: u.Name, Hash: u.Hash, Default: u.Default, Account: account},
+		User:   command.CreateUser{Name: u.Name, Hash: u.Hash, FastHash: u.FastHash, Default: u.Default, Account: account},
 		Grants: slices.DeleteFunc(slices.Clone(u.Grants), lacksDatabase),
 	}
 }

@@ -121,6 +121,9 @@ func All() []command.Command {
 		command.ReleaseGrants{Database: "back", Table: "pumps", Dropped: 5, Purge: true, As: "copy", Except: []string{"p1"}},
 	}, pipeCommands(), []command.Command{
 		command.AbandonReplica{Group: 2, Replica: 2, UUID: uuidB},
+		command.CreateUser{Name: "line2", Hash: testHash, FastHash: meta.FastHash(testHash, "one")},
+		command.AlterUser{Name: "line2", Hash: testHash, FastHash: meta.FastHash(testHash, "two"), Replaces: testHash},
+		command.AddFastHashes{Accounts: []command.CheckedPassword{{User: "far", Hash: testHash, FastHash: meta.FastHash(testHash, "three")}}},
 	})
 }
 
