@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/apitest"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
@@ -176,6 +177,32 @@ func TestGeneratedPasswordsSurviveBlackout(t *testing.T) {
 		if status := loginStatus(t, a, user, password); status != http.StatusUnauthorized {
 			t.Errorf("the former password of %s gets status %d", user, status)
 		}
+	}
+}
+
+// An administrator has logged in from an office. Another machine behind the same router guesses at the other host.
+func TestGuessingAtAddressOfEarlierLogin(t *testing.T) {
+	t.Parallel()
+	cl := testhost.StartPair(t)
+	b, generated := cl.Hosts[1], meta.GeneratePassword()
+	cl.Exec("CREATE USER anna PASS 'her own one' SUPER 1", "CREATE USER line2 PASS '"+generated+"'")
+	if status := loginStatus(t, cl.Hosts[0], "anna", "her own one"); status != http.StatusOK {
+		t.Fatalf("status %d", status)
+	}
+	awaitVerified(t, 2, b) // with root
+
+	// The right guess follows a refusal at once, and the wait has grown to 4 s by then.
+	guesses := 0
+	await(t, "the address must wait", func() bool {
+		guesses++
+		_, answer, err := apitest.Request(b, http.MethodPost, "/api/v1/login", "anna", fmt.Sprint("summer", guesses), "")
+		return err == nil && strings.Contains(answer, "try again in 4s")
+	})
+	if status := loginStatus(t, b, "anna", "her own one"); status != http.StatusUnauthorized {
+		t.Errorf("the right guess gets status %d", status)
+	}
+	if status := loginStatus(t, b, "line2", generated); status != http.StatusOK {
+		t.Errorf("a generated password at that address gets status %d", status)
 	}
 }
 

@@ -25,15 +25,14 @@ import (
 )
 
 // This file authenticates clients by password, by token (token.go), or by their use of the Unix
-// socket. Package access checks their rights. Password hashing is slow, so its results are cached.
-// The caches are in memory, and guarded by Authenticator.mu. The data hosts share the correct
-// credentials (verified.go).
+// socket. Package access checks their rights. A generated password has a fast hash. Any other one is
+// hashed slowly, so the results are cached. The caches are in memory, and guarded by Authenticator.mu.
+// The data hosts share the correct credentials (verified.go).
 //
 // Invariant: a login reads its account once. The check, the caches, the session (access.Session.Login) and any
 // token refer to that state, so none of them outlives a password that is changed meanwhile.
 //
-// A credential is a user name with a password. A client is known if its address has recently logged in
-// with the same credential, on any host. The throttle (throttle.go) limits the wrong guesses of unknown clients.
+// A credential is a user name with a password. The throttle (throttle.go) limits the wrong ones of each address.
 
 // Authentication errors. The first four report a missing or malformed Authorization header.
 var (
@@ -67,15 +66,15 @@ type Users interface {
 }
 
 const (
-	refusedTTL    = 5 * time.Minute // a wrong credential is cached for this long after its last use; a pipe retries once a minute
+	// refusedTTL is how long a wrong credential is cached after its last use. It outlasts the count of the throttle,
+	// so the repetitions of one outdated password never add up, whatever their interval.
+	refusedTTL    = resetAfter + time.Minute
 	tokenLifetime = 24 * time.Hour
 
-	// A full cache evicts a random entry.
-	maxRefused      = 4096
-	maxKnownClients = 1 << 16
+	maxRefused = 4096 // a full cache evicts a random entry
 
-	// maxUnknown is how many credentials of unknown clients may wait. Each takes 20 ms to hash.
-	maxUnknown = 64
+	// maxComparing is how many credentials may wait for the slow hash. Each takes 20 ms.
+	maxComparing = 64
 )
 
 // msgLoginRefused is a message of the audit log. See docs/reference/security.md.
@@ -83,14 +82,13 @@ const msgLoginRefused = "login refused"
 
 // Authenticator checks passwords and tokens. It is safe for concurrent use.
 //
-// A correct password is hashed once, by the first host that receives it. After that, its fingerprint
-// is looked up in a cache. The fingerprint covers the stored hash, so ALTER USER and DROP USER take
-// effect at once.
+// A correct password without a fast hash is hashed once, by the first host that receives it. After that,
+// its fingerprint is looked up in a cache. The fingerprint covers the stored hash, so ALTER USER and
+// DROP USER take effect at once.
 //
-// Known clients bypass the throttle and the queue for hashing.
-//
-// Invariant: an unknown client that is throttled, or finds the queue full, is rejected even if its
-// password is cached as correct. Otherwise it could test guesses against the cache without limit.
+// Invariant: a typed password from an address that is throttled, or that finds the queue full, is rejected
+// even if it is cached as correct. Otherwise a client could test guesses against the cache without limit.
+// A generated password cannot be guessed, and a client on the Unix socket need not guess.
 type Authenticator struct {
 	users    Users
 	throttle loginThrottle
@@ -100,25 +98,34 @@ type Authenticator struct {
 	process  string         // random; distinguishes this Authenticator's LoginCursors from those before a restart
 	changed  loop.Signal    // mu.sequence has grown
 
-	hashMu sync.Mutex    // held while a password is hashed, which costs a core and 19 MiB
-	hashes atomic.Uint64 // passwords hashed since the process started
+	hashMu       sync.Mutex    // held while a password is hashed, which costs a core and 19 MiB
+	socketHashMu sync.Mutex    // replaces hashMu for the Unix socket, so that an operator does not queue behind strangers
+	hashes       atomic.Uint64 // passwords hashed since the process started
 
 	// Lock order: mu, then throttle.mu, then logins.mu.
 	mu struct {
 		sync.Mutex
-		verified     map[string]credential // by user; at most one for each account
-		knownClients map[login]knownClient
-		sequence     uint64 // of the latest change to knownClients
+		verified map[string]credential // by user; at most one for each account
+		sequence uint64                // of the latest change to verified
 
 		refused      map[fingerprint]time.Time   // wrong credentials, and when each cache entry expires
 		countedUntil map[login]time.Time         // until when a refusal is not counted or logged again
-		comparing    map[fingerprint]*comparison // credentials that are being hashed or wait for it; at most maxUnknown
+		comparing    map[fingerprint]*comparison // credentials that are being hashed or wait for it; at most maxComparing + maxSocketConns
 	}
 }
 
 // A fingerprint is the SHA-256 of a user, a password and the stored hash, which contains a random salt.
 // Together with the stored hash it allows fast guessing, so it must never reach a file, a log or the arbitrator.
 type fingerprint [sha256.Size]byte
+
+// An attempt is a login whose password has not matched a fast hash.
+type attempt struct {
+	login
+	user      string    // as the client has sent it
+	account   meta.User // zero if it does not exist
+	generated bool      // meta.User.IsGenerated
+	local     bool      // over the Unix socket
+}
 
 // login is a credential that is used from an address.
 type login struct {
@@ -138,7 +145,7 @@ type comparison struct {
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
 	a := &Authenticator{users: users, secret: clusterSecret, logins: newLoginLog(log), process: rand.Text()}
 	a.throttle = loginThrottle{logFor: a.logFor, counts: map[throttleKey]*failureCount{}}
-	a.mu.verified, a.mu.knownClients = map[string]credential{}, map[login]knownClient{}
+	a.mu.verified = map[string]credential{}
 	a.mu.refused, a.mu.countedUntil = map[fingerprint]time.Time{}, map[login]time.Time{}
 	a.mu.comparing = map[fingerprint]*comparison{}
 	return a
@@ -241,7 +248,7 @@ func (a *Authenticator) Collect(t *Scrape) {
 	a.mu.Unlock()
 
 	t.Gauge("tnode_verified_accounts", "Accounts whose slowly hashed password this host has cached as correct.").Sample(float64(verified))
-	t.Counter("tnode_password_hashes_total", "Client passwords that this host has checked with the slow hash.").Sample(float64(a.hashes.Load()))
+	t.Counter("tnode_password_hashes_total", "Client passwords that this host has hashed slowly.").Sample(float64(a.hashes.Load()))
 	a.throttle.collect(t)
 }
 
@@ -254,10 +261,18 @@ func (a *Authenticator) Login(ctx context.Context, user, password string) (acces
 	}
 
 	// A wrong generated password takes this path too. A quicker refusal would reveal that the account exists.
-	if err := a.compare(ctx, user, password, account); err != nil {
+	try := attempt{
+		login:     login{fingerprintOf(user, password, account), clientAddress(ctx)},
+		user:      user,
+		account:   account,
+		generated: account.IsGenerated(password),
+		local:     overSocket(ctx),
+	}
+	if err := a.compare(ctx, try, password); err != nil {
 		return access.Session{User: user}, err
 	}
-	if account.IsGenerated(password) {
+
+	if try.generated {
 		a.users.AddFastHash(account, password)
 	}
 	return a.accept(ctx, account)
@@ -327,21 +342,20 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientCo
 //  2. On a cache miss, the first request with this credential hashes the password, reports the
 //     result to the throttle and caches it.
 //  3. Concurrent requests with the same credential wait for that result.
-func (a *Authenticator) compare(ctx context.Context, user, password string, account meta.User) error {
-	l := login{fingerprintOf(user, password, account), clientAddress(ctx)}
-	c, mustHash, err := a.lookupOrBegin(l, user, account)
+func (a *Authenticator) compare(ctx context.Context, try attempt, password string) error {
+	c, mustHash, err := a.lookupOrBegin(try)
 	if c == nil {
 		return err
 	}
 
 	if mustHash {
-		correct := a.verify(l.id, account, password)
+		correct := a.verify(try, password)
 		if correct {
-			a.throttle.succeeded(user, l.from)
+			a.throttle.succeeded(try.user, try.from)
 		} else {
-			a.throttle.failed(user, l.from, account.Enabled)
+			a.throttle.failed(try.user, try.from, try.account.Enabled)
 		}
-		a.finish(l, account, correct)
+		a.finish(try, correct)
 	}
 
 	select {
@@ -349,40 +363,43 @@ func (a *Authenticator) compare(ctx context.Context, user, password string, acco
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	if c.correct {
+		return nil
+	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !c.correct {
-		return a.refuseLocked(l, user)
-	}
-	a.rememberLocked(l, account, dayOf(time.Now())) // another address may have begun the comparison
-	return nil
+	return a.refuseLocked(try)
 }
 
 // verify waits for its turn, and hashes a password unless another host has verified it meanwhile.
-func (a *Authenticator) verify(id fingerprint, account meta.User, password string) bool {
-	a.hashMu.Lock()
-	defer a.hashMu.Unlock()
+func (a *Authenticator) verify(try attempt, password string) bool {
+	turn := &a.hashMu
+	if try.local {
+		turn = &a.socketHashMu
+	}
+	turn.Lock()
+	defer turn.Unlock()
 
 	a.mu.Lock()
-	verified := a.mu.verified[account.Name].id == id
+	verified := a.mu.verified[try.user].id == try.id
 	a.mu.Unlock()
 	if verified {
 		return true
 	}
 
 	a.hashes.Add(1)
-	return a.users.VerifyPassword(account, password)
+	return a.users.VerifyPassword(try.account, password)
 }
 
 // refuseLocked refuses a credential that is known to be wrong. Another address may have caused
 // the comparison, so it counts and logs the attempt unless that was already done for this address.
-func (a *Authenticator) refuseLocked(l login, user string) error {
-	if !time.Now().Before(a.mu.countedUntil[l]) {
-		a.throttle.count(user, l.from)
-		a.throttle.failed(user, l.from, a.users.User(user).Enabled)
+func (a *Authenticator) refuseLocked(try attempt) error {
+	if !time.Now().Before(a.mu.countedUntil[try.login]) {
+		a.throttle.count(try.user, try.from)
+		a.throttle.failed(try.user, try.from, try.account.Enabled)
 	}
-	putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
+	putBounded(a.mu.countedUntil, maxRefused, try.login, a.mu.refused[try.id])
 	return ErrAuthFailed
 }
 
@@ -390,60 +407,63 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 // first matching line applies:
 //
 //	case                                      c         mustHash   err
-//	unknown client, throttled                 nil       false      *TooManyGuessesError
-//	unknown client, too many others waiting   nil       false      ErrOverloaded
+//	generated, and cached as correct          nil       false      nil
+//	not local, throttled                      nil       false      *TooManyGuessesError
+//	not local, too many others waiting        nil       false      ErrOverloaded
 //	cached as correct                         nil       false      nil
 //	cached as wrong                           nil       false      ErrAuthFailed
 //	another request is hashing it             running   false      nil
 //	otherwise                                 new       true       nil
 //
 // If mustHash is true, the caller must verify the password and call finish.
-func (a *Authenticator) lookupOrBegin(l login, user string, account meta.User) (c *comparison, mustHash bool, err error) {
+func (a *Authenticator) lookupOrBegin(try attempt) (c *comparison, mustHash bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
-	c = a.mu.comparing[l.id]
+	c = a.mu.comparing[try.id]
+	verified := a.mu.verified[try.user].id == try.id
+	if verified && try.generated {
+		return nil, false, nil
+	}
 
 	// The limits come before the caches. Otherwise a throttled client could keep guessing, and would recognize a
 	// password that is cached as correct.
-	known := now.Sub(a.mu.knownClients[l].lastDay) < knownFor
-	if !known {
-		if err := a.throttle.throttled(user, l.from); err != nil {
+	if !try.local {
+		if err := a.throttle.throttled(try.user, try.from); err != nil {
 			return nil, false, err
 		}
-		if len(a.mu.comparing) >= maxUnknown {
+		if len(a.mu.comparing) >= maxComparing {
 			return nil, false, ErrOverloaded
 		}
 	}
 
 	switch {
-	case a.mu.verified[user].id == l.id:
-		a.rememberLocked(l, account, dayOf(now))
+	case verified:
 		return nil, false, nil
-	case now.Before(a.mu.refused[l.id]):
-		a.mu.refused[l.id] = now.Add(refusedTTL) // a repetition is not a new guess
-		return nil, false, a.refuseLocked(l, user)
+	case now.Before(a.mu.refused[try.id]):
+		a.mu.refused[try.id] = now.Add(refusedTTL) // a repetition is not a new guess
+		return nil, false, a.refuseLocked(try)
 	case c != nil:
 		return c, false, nil
 	}
 
-	a.throttle.count(user, l.from)
+	a.throttle.count(try.user, try.from)
 	c = &comparison{done: make(chan struct{})}
-	a.mu.comparing[l.id] = c
+	a.mu.comparing[try.id] = c
 	return c, true, nil
 }
 
 // finish caches the result of a comparison, and wakes the requests that wait for it.
-func (a *Authenticator) finish(l login, account meta.User, correct bool) {
+func (a *Authenticator) finish(try attempt, correct bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c := a.mu.comparing[l.id]
-	delete(a.mu.comparing, l.id)
+	c := a.mu.comparing[try.id]
+	delete(a.mu.comparing, try.id)
 	if correct {
-		a.rememberLocked(l, account, dayOf(time.Now()))
+		a.rememberLocked(try.id, try.account)
 	} else {
-		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedTTL))
-		putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
+		putBounded(a.mu.refused, maxRefused, try.id, time.Now().Add(refusedTTL))
+		putBounded(a.mu.countedUntil, maxRefused, try.login, a.mu.refused[try.id])
 	}
 	c.correct = correct
 	close(c.done)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -137,7 +138,7 @@ func TestPasswordInUseIsComparedOnce(t *testing.T) {
 			t.Errorf("64 clients at once cost %d comparisons, want 1", n)
 		}
 
-		time.Sleep(2 * knownFor)
+		time.Sleep(365 * 24 * time.Hour)
 		if err := check("taosdata"); err != nil || b.compared.Load() != 1 {
 			t.Errorf("after a long pause: got %v and %d comparisons in all, want 1", err, b.compared.Load())
 		}
@@ -159,28 +160,36 @@ func (s stuckUsers) VerifyPassword(account meta.User, password string) bool {
 	return s.fakeUsers.VerifyPassword(account, password)
 }
 
-// The queue of unknown clients is bounded, and a known client logs in immediately even when the
-// queue is full.
-func TestKnownClientBypassesFullQueue(t *testing.T) {
-	b := newFakeUsers()
+// The queue for hashing is bounded. While strangers fill it, only a typed password from the network is refused.
+func TestFullQueueStopsOnlyTypedPasswords(t *testing.T) {
+	b, office := newFakeUsers(), contextFrom(t, "10.0.0.7")
+	b.set("root", "my own")
+	generated := b.generate("line2")
 	a := NewAuthenticator(stuckUsers{b}, secret, discardLog)
-	if err := a.check(t.Context(), "root", "taosdata"); err != nil {
+	token, err := a.tokenFor(office, "root")
+	if err != nil {
 		t.Fatal(err)
 	}
-	refused := make(chan error, 1)
-	for n := range 2 * maxUnknown {
-		go func() {
-			if err := a.check(t.Context(), fmt.Sprint("joe", n), "x"); errors.Is(err, ErrOverloaded) {
-				select {
-				case refused <- err:
-				default:
-				}
-			}
-		}()
+
+	results := make(chan error, maxComparing+1)
+	for n := range cap(results) {
+		go func() { results <- a.check(contextFrom(t, fmt.Sprint("10.6.6.", n)), fmt.Sprint("joe", n), "x") }()
 	}
-	<-refused
-	if err := a.check(t.Context(), "root", "taosdata"); err != nil {
-		t.Errorf("known client while the queue is full: %v", err)
+	if err := <-results; !errors.Is(err, ErrOverloaded) {
+		t.Fatalf("got %v, want %v", err, ErrOverloaded)
+	}
+
+	socket := context.WithValue(t.Context(), connKey{}, &clientConn{Conn: &net.UnixConn{}})
+	if err := a.check(socket, "root", "my own"); err != nil {
+		t.Errorf("a typed password on the socket: %v", err)
+	}
+	if err := a.check(office, "root", "my own"); !errors.Is(err, ErrOverloaded) {
+		t.Errorf("a typed password from the network: got %v, want %v", err, ErrOverloaded)
+	}
+	for _, header := range []string{basic("line2:" + generated), "Taosd " + token} {
+		if _, err := a.authenticate(office, header); err != nil {
+			t.Errorf("%.5s: %v", header, err)
+		}
 	}
 }
 

@@ -28,7 +28,7 @@ func contextFrom(t *testing.T, from string) context.Context {
 }
 
 // An address that guesses passwords must wait longer after each guess. Root can still log in from
-// another address, and from the same address if it has logged in there before.
+// another address. At the same address even the right password waits, although root has logged in there before.
 func TestGuessing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFakeUsers()
@@ -57,13 +57,11 @@ func TestGuessing(t *testing.T) {
 		if got := b.compared.Load() - before; got > 80 {
 			t.Errorf("%d guesses were compared in an hour, want about one a minute", got)
 		}
-		for _, from := range []string{"10.0.0.7", "10.0.0.8"} {
-			if err := a.check(contextFrom(t, from), "root", "my own"); err != nil {
-				t.Errorf("root from %s: %v", from, err)
-			}
+		if err := a.check(contextFrom(t, "10.0.0.8"), "root", "my own"); err != nil {
+			t.Errorf("root from another address: %v", err)
 		}
 		var throttled *TooManyGuessesError
-		if err := a.check(contextFrom(t, "10.0.0.7"), "root", "another"); !errors.As(err, &throttled) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
+		if err := a.check(contextFrom(t, "10.0.0.7"), "root", "my own"); !errors.As(err, &throttled) || !strings.HasPrefix(err.Error(), "Authentication failure: too many") {
 			t.Errorf("got %v, want a wait", err)
 		}
 		time.Sleep(resetAfter)
@@ -153,7 +151,7 @@ func TestThrottleComesBeforeCache(t *testing.T) {
 
 // fillQueue makes the queue for hashing appear full.
 func fillQueue(a *Authenticator) {
-	for n := range maxUnknown {
+	for n := range maxComparing {
 		a.mu.comparing[fingerprint{byte(n)}] = &comparison{}
 	}
 }
@@ -210,4 +208,24 @@ func TestRepeatedWrongPasswordDoesNotThrottle(t *testing.T) {
 			t.Errorf("root: %v", err)
 		}
 	})
+}
+
+// A gateway and a person share an address and an account. The gateway has missed a change of the password.
+func TestOutdatedPasswordThrottlesNobody(t *testing.T) {
+	for _, interval := range []time.Duration{time.Second, 6 * time.Minute, resetAfter, refusedTTL, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			b, office := newFakeUsers(), contextFrom(t, "10.0.0.7")
+			b.set("app", "my own")
+			a := NewAuthenticator(b, secret, discardLog)
+			for n := range 2 * freeFailuresPerAddress {
+				time.Sleep(interval)
+				if err := a.check(office, "app", "outdated"); !errors.Is(err, ErrAuthFailed) {
+					t.Fatalf("got %v, want %v", err, ErrAuthFailed)
+				}
+				if err := a.check(office, "app", "my own"); err != nil {
+					t.Fatalf("after %d attempts, %v apart: %v", n+1, interval, err)
+				}
+			}
+		})
+	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file keeps the correct credentials and the known clients of an Authenticator, and passes them
-// between the data hosts. Otherwise a new master would hash the passwords of all collectors one after
-// the other, and would throttle those that share an address with a misconfigured device.
+// This file keeps the correct credentials of an Authenticator, and passes them between the data hosts.
+// Otherwise a new master would hash, one after the other, all passwords that lack a fast hash: the typed
+// ones, and during an upgrade from release 0.5.0 also those of all collectors.
 //
 // Each change gets a sequence number. Another host fetches the changes after its cursor with AwaitLogins,
 // and records them with AdoptLogins as changes of its own. A login therefore outlives the host that
@@ -21,23 +21,12 @@ import (
 // Invariant: a credential is recorded only while its stored hash is the current one on this host.
 // Revocation does not depend on the exchange: a new stored hash gives every password a new fingerprint.
 
-// knownFor is how long a client stays known without a login. Its address may since have gone to another machine.
-const knownFor = 30 * 24 * time.Hour
-
 // A credential is the password that matches the stored hash of an account.
 type credential struct {
-	id      fingerprint
-	account meta.User // as it was when the password was checked
+	id       fingerprint
+	account  meta.User // as it was when the password was checked
+	sequence uint64    // of the change that added it
 }
-
-// knownClient is the state of a login that has succeeded.
-type knownClient struct {
-	user     string
-	lastDay  time.Time // of the latest login; it is a whole day, so that an active client causes one change a day
-	sequence uint64    // of the latest change
-}
-
-func dayOf(t time.Time) time.Time { return t.UTC().Truncate(24 * time.Hour) }
 
 // A LoginCursor is a position in the changes of one Authenticator. The zero value precedes all changes.
 type LoginCursor struct {
@@ -46,7 +35,7 @@ type LoginCursor struct {
 }
 
 // SharedLogins are the changes of an Authenticator up to Cursor. They contain fingerprints, and must be
-// sent only to data hosts of the cluster. The largest possible value is about 5 MB in JSON.
+// sent only to data hosts of the cluster. The largest possible value is about 1.5 MB in JSON.
 type SharedLogins struct {
 	Cursor   LoginCursor
 	Accounts map[string]sharedAccount // by user
@@ -55,16 +44,20 @@ type SharedLogins struct {
 type sharedAccount struct {
 	Fingerprint fingerprint
 	HashDigest  [sha256.Size]byte          // identifies the stored hash without revealing its salt
-	Clients     map[netip.Prefix]time.Time // the values are knownClient.lastDay
+	Clients     map[netip.Prefix]time.Time // only release 0.5.0 reads it; see expiredClient
 }
+
+// expiredClient is the value of sharedAccount.Clients. Release 0.5.0 adopts a credential only with an address that has
+// used it, and exempts that address from the throttle for 30 days. This is the Unix socket, and the days have passed.
+var expiredClient = map[netip.Prefix]time.Time{{}: time.Unix(0, 0).UTC()}
 
 func hashDigest(account meta.User) [sha256.Size]byte {
 	return sha256.Sum256([]byte(loginVersion(account)))
 }
 
-// rememberLocked records a login that has succeeded on the given day, on this host or another.
-func (a *Authenticator) rememberLocked(l login, account meta.User, day time.Time) {
-	if !day.After(a.mu.knownClients[l].lastDay) {
+// rememberLocked records a credential that this host or another has found correct.
+func (a *Authenticator) rememberLocked(id fingerprint, account meta.User) {
+	if a.mu.verified[account.Name].id == id {
 		return
 	}
 	// The account may have changed while the password waited to be hashed.
@@ -72,9 +65,8 @@ func (a *Authenticator) rememberLocked(l login, account meta.User, day time.Time
 		return
 	}
 
-	a.mu.verified[account.Name] = credential{l.id, account}
 	a.mu.sequence++
-	putBounded(a.mu.knownClients, maxKnownClients, l, knownClient{account.Name, day, a.mu.sequence})
+	a.mu.verified[account.Name] = credential{id, account, a.mu.sequence}
 	a.changed.Notify()
 }
 
@@ -84,7 +76,6 @@ func (a *Authenticator) ForgetRevoked() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.mu.verified, func(_ string, c credential) bool { return !a.isCurrent(c.account) })
-	maps.DeleteFunc(a.mu.knownClients, func(l login, k knownClient) bool { return a.mu.verified[k.user].id != l.id })
 }
 
 // AwaitLogins waits until there are changes after the cursor, and returns them. It fails only if ctx ends.
@@ -110,14 +101,10 @@ func (a *Authenticator) loginsAfter(sequence uint64) SharedLogins {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	accounts := map[string]sharedAccount{}
-	for l, k := range a.mu.knownClients {
-		if k.sequence <= sequence || a.mu.verified[k.user].id != l.id {
-			continue
+	for user, c := range a.mu.verified {
+		if c.sequence > sequence {
+			accounts[user] = sharedAccount{c.id, hashDigest(c.account), expiredClient}
 		}
-		if _, listed := accounts[k.user]; !listed {
-			accounts[k.user] = sharedAccount{l.id, hashDigest(a.mu.verified[k.user].account), map[netip.Prefix]time.Time{}}
-		}
-		accounts[k.user].Clients[l.from] = k.lastDay
 	}
 	return SharedLogins{LoginCursor{a.process, a.mu.sequence}, accounts}
 }
@@ -134,9 +121,7 @@ func (a *Authenticator) AdoptLogins(logins SharedLogins) (complete bool) {
 			complete = false
 			continue
 		}
-		for from, day := range shared.Clients {
-			a.rememberLocked(login{shared.Fingerprint, from}, account, day)
-		}
+		a.rememberLocked(shared.Fingerprint, account)
 	}
 	return complete
 }

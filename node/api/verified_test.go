@@ -5,7 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,7 +114,7 @@ func TestRevocationEndsSharedLogin(t *testing.T) {
 			}
 
 			b.ForgetRevoked()
-			if n := len(b.mu.verified) + len(b.mu.knownClients); n != 0 {
+			if n := len(b.mu.verified); n != 0 {
 				t.Errorf("%d entries remain", n)
 			}
 		})
@@ -157,52 +158,52 @@ func TestHostWithOldMetadataAdoptsLater(t *testing.T) {
 	}
 }
 
-// A guesser gets the same answer to a shared password as to a wrong one. The client that has used the
-// password gets in, even if a device at its own address is throttled.
+// A guesser gets the same answer to a shared password as to a wrong one, even at the address that has used it.
 func TestSharedLoginIsNoOracle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b := sharedPair(t)
-		want := b.guessUntilThrottled(t, "10.0.0.9")
-		if got := b.check(contextFrom(t, "10.0.0.9"), "app", "right"); got == nil || got.Error() != want.Error() {
-			t.Errorf("throttled address: got %v, want %v", got, want)
+		for _, from := range []string{"10.0.0.7", "10.0.0.9"} {
+			want := b.guessUntilThrottled(t, from)
+			if got := b.check(contextFrom(t, from), "app", "right"); got == nil || got.Error() != want.Error() {
+				t.Errorf("from %s: got %v, want %v", from, got, want)
+			}
 		}
-		_ = b.guessUntilThrottled(t, "10.0.0.7") // it checks the error
-
-		fillQueue(b.Authenticator)
-		if err := b.check(contextFrom(t, "10.0.0.8"), "app", "right"); !errors.Is(err, ErrOverloaded) {
-			t.Errorf("unknown client and a full queue: got %v, want %v", err, ErrOverloaded)
-		}
-		b.mustAccept(t, "10.0.0.7", "right")
 	})
+}
+
+// A generated password without a fast hash passes the limits only if it is shared. A typed one of the same form never does.
+func TestUnconvertedPasswordPassesIfShared(t *testing.T) {
+	a, office := newLoginHost(), contextFrom(t, "10.0.0.7")
+	passwords := map[string]string{
+		"shared": a.accounts.addFormerCollector("shared"),
+		"silent": a.accounts.addFormerCollector("silent"),
+		"person": "CORRECTHORSEBATTERYSTAPLES",
+	}
+	a.accounts.set("person", passwords["person"])
+	if err := errors.Join(a.check(office, "shared", passwords["shared"]), a.check(office, "person", passwords["person"])); err != nil {
+		t.Fatal(err)
+	}
+
+	b := NewAuthenticator(a.accounts, secret, discardLog)
+	b.AdoptLogins(a.fetch(t, LoginCursor{}))
+	fillQueue(b)
+	for user, want := range map[string]error{"shared": nil, "silent": ErrOverloaded, "person": ErrOverloaded} {
+		if err := b.check(office, user, passwords[user]); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", user, err, want)
+		}
+	}
 }
 
 func TestWrongPasswordIsNotShared(t *testing.T) {
 	a := newLoginHost()
 	_ = a.guessUntilThrottled(t, "10.0.0.9") // it checks the error
 	a.mustAccept(t, "10.0.0.7", "right")
-	if got := a.fetch(t, LoginCursor{}).Accounts; len(got) != 1 || len(got["app"].Clients) != 1 {
-		t.Errorf("got %v, want one client", got)
+	if got := a.fetch(t, LoginCursor{}).Accounts; len(got) != 1 {
+		t.Errorf("got %v, want one account", got)
 	}
 }
 
-// Logins on one host keep a client known on the other. An address that no longer logs in becomes unknown.
-func TestKnownClientExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, b := sharedPair(t)
-		a.mustAccept(t, "10.0.0.8", "right")
-		time.Sleep(knownFor)
-		a.mustAccept(t, "10.0.0.7", "right")
-		b.AdoptLogins(a.fetch(t, LoginCursor{}))
-
-		fillQueue(b.Authenticator)
-		b.mustAccept(t, "10.0.0.7", "right")
-		if err := b.check(contextFrom(t, "10.0.0.8"), "app", "right"); !errors.Is(err, ErrOverloaded) {
-			t.Errorf("former client: got %v, want %v", err, ErrOverloaded)
-		}
-	})
-}
-
-// Neither repeated logins nor the echo of the other host end the wait. A new client does, and is sent alone.
+// Neither repeated logins nor the echo of the other host end the wait. A new account does, and is sent alone.
 func TestOnlyChangesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := sharedPair(t)
@@ -214,12 +215,14 @@ func TestOnlyChangesAreShared(t *testing.T) {
 		}()
 
 		time.Sleep(time.Hour)
-		a.mustAccept(t, "10.0.0.7", "right")
+		a.mustAccept(t, "10.0.0.8", "right")
 		a.AdoptLogins(b.fetch(t, LoginCursor{}))
 		synctest.Wait()
-		a.mustAccept(t, "10.0.0.8", "right")
-		if got := fmt.Sprint((<-received).Accounts["app"].Clients); !strings.Contains(got, "10.0.0.8") || strings.Contains(got, "10.0.0.7") {
-			t.Errorf("got the clients %s, want only 10.0.0.8", got)
+		if err := a.check(t.Context(), "root", "taosdata"); err != nil {
+			t.Fatal(err)
+		}
+		if got := slices.Collect(maps.Keys((<-received).Accounts)); !slices.Equal(got, []string{"root"}) {
+			t.Errorf("got the accounts %v, want only root", got)
 		}
 
 		restarted := newLoginHost()
@@ -230,21 +233,18 @@ func TestOnlyChangesAreShared(t *testing.T) {
 	})
 }
 
-// The hosts of a rolling upgrade exchange this message. A client on the Unix socket has the address "".
+// The hosts of a rolling upgrade exchange this message.
 func TestSharedLoginsFormat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newLoginHost()
 		a.process = "P"
 		a.mustAccept(t, "10.0.0.7", "right")
-		if err := a.check(t.Context(), "app", "right"); err != nil {
-			t.Fatal(err)
-		}
 
-		const want = `{"Cursor":{"Process":"P","Sequence":2},"Accounts":{"app":{"Fingerprint":` +
+		const want = `{"Cursor":{"Process":"P","Sequence":1},"Accounts":{"app":{"Fingerprint":` +
 			`[3,181,254,101,154,181,210,107,111,46,65,44,47,36,217,243,159,17,77,183,108,38,87,174,222,159,46,36,192,84,223,25],` +
 			`"HashDigest":` +
 			`[90,11,12,110,63,162,91,249,63,246,230,251,126,161,192,188,171,200,3,50,223,63,10,209,200,253,236,178,188,122,44,1],` +
-			`"Clients":{"":"2000-01-01T00:00:00Z","10.0.0.7/32":"2000-01-01T00:00:00Z"}}}}`
+			`"Clients":{"":"1970-01-01T00:00:00Z"}}}}`
 		if got, err := json.Marshal(a.fetch(t, LoginCursor{})); err != nil || string(got) != want {
 			t.Errorf("got %s, %v\nwant %s", got, err, want)
 		}
@@ -262,11 +262,11 @@ func TestColdStartRefusesNoGateway(t *testing.T) {
 	}
 
 	results := make(chan error, gateways)
-	for waiting := gateways; waiting > 0; waiting -= maxUnknown {
+	for waiting := gateways; waiting > 0; waiting -= maxComparing {
 		for n := range gateways {
 			go func() { results <- a.check(contextFrom(t, "10.0.0.7"), fmt.Sprint("gateway", n), "right") }()
 		}
-		queued := min(waiting, maxUnknown)
+		queued := min(waiting, maxComparing)
 		for n := range gateways {
 			if n == gateways-queued { // only the queue is left
 				for range queued {
