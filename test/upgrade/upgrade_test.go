@@ -37,6 +37,8 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
+	t.Run("collector logins", func(t *testing.T) { upgradeCollectorLogins(t, before, now) })
+	t.Run("pipe accounts", func(t *testing.T) { upgradePipeAccounts(t, before, now) })
 	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
 	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
 	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })

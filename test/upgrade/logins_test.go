@@ -1,0 +1,177 @@
+package upgrade
+
+import (
+	"flag"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/test/support/apitest"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+var collectorCount = flag.Int("collectors", 20, "the collectors that log in through the upgrade; each costs two slow hashes")
+
+// A collector has the credentials from the file of tnode collector add.
+type collector struct{ account, password string }
+
+// addCollector runs tnode collector add of the given version against h.
+func (c *cluster) addCollector(version string, h *programs.Process, account string) collector {
+	c.T.Helper()
+	add := exec.Command(filepath.Join(version, "tnode"), "collector", "add", "-h", h.HTTP, "--database", "plant", "--for", "telegraf", account)
+	out, err := add.CombinedOutput()
+	token := regexp.MustCompile(`token = "` + account + `:(\w+)"`).FindSubmatch(out)
+	if err != nil || token == nil {
+		c.T.Fatalf("%v: %v\n%s", add, err, out)
+	}
+	return collector{account, string(token[1])}
+}
+
+// checkWrites lets each collector write to h, and checks how many slow hashes that costs. No login may be refused.
+func (c *cluster) checkWrites(when string, h *programs.Process, collectors []collector, wantHashes int) {
+	c.T.Helper()
+	before := c.metric(h, "tnode_password_hashes_total")
+	for _, k := range collectors {
+		programs.AwaitSeen(c.T, k.account+" writes "+when, func() (bool, string) {
+			status, answer, err := apitest.Request(h, http.MethodPost, "/write?db=plant", k.account, k.password, "tanks,line="+k.account+" level=1")
+			if strings.Contains(answer, "Authentication failure") {
+				c.T.Fatalf("%s is refused %s: %d %s", k.account, when, status, answer)
+			}
+			return status == http.StatusNoContent, fmt.Sprint(status, answer, err)
+		})
+	}
+	if got := c.metric(h, "tnode_password_hashes_total") - before; got != wantHashes {
+		c.T.Errorf("%s: %d slow hashes, want %d", when, got, wantHashes)
+	}
+}
+
+// metric returns the value of a metric without labels.
+func (c *cluster) metric(h *programs.Process, name string) (value int) {
+	c.T.Helper()
+	_, rest, _ := strings.Cut(testhost.Metrics(c.T, h), "\n"+name+" ")
+	if _, err := fmt.Sscan(rest, &value); err != nil {
+		c.T.Fatalf("metric %s: %v", name, err)
+	}
+	return value
+}
+
+// awaitFastHashes waits until this many accounts have a fast hash. It reads the list of accounts for a backup.
+func (c *cluster) awaitFastHashes(want int) {
+	c.T.Helper()
+	programs.AwaitSeen(c.T, fmt.Sprint(want, " accounts have a fast hash"), func() (bool, string) {
+		_, plan, err := apitest.Request(c.Hosts[0], http.MethodGet, "/api/v1/backup", meta.Root, meta.DefaultPassword, "")
+		got := strings.Count(plan, `"fast_hash"`)
+		return got == want, fmt.Sprint(got, err)
+	})
+}
+
+// upgradeCollectorLogins checks that the collectors of the previous release need no change, and that each password is
+// hashed only once: through the upgrade, a downgrade, and a restart of the whole site.
+func upgradeCollectorLogins(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	a, b := c.Hosts[0], c.Hosts[1]
+	var collectors []collector
+	for n := range *collectorCount {
+		collectors = append(collectors, c.addCollector(before, a, fmt.Sprint("line", n)))
+	}
+	c.checkWrites("at first", a, collectors, len(collectors))
+	_, login, err := apitest.Request(a, http.MethodPost, "/api/v1/login", collectors[0].account, collectors[0].password, "")
+	token := regexp.MustCompile(`"token":"(.*?)"`).FindStringSubmatch(login)
+	if token == nil {
+		t.Fatalf("log in: %s, %v", login, err)
+	}
+
+	restart := func(when string, h *programs.Process, version string) {
+		t.Helper()
+		c.upgrade(h, version)
+		programs.Await(t, "the logins are shared "+when, func() bool { return c.metric(h, "tnode_verified_accounts") > len(collectors) })
+		c.checkWrites(when, h, collectors, 0)
+	}
+	restart("with one host upgraded", b, now)
+	collectors = append(collectors, c.addCollector(now, b, "newer"))
+	c.checkWrites("with a new password at the old host", a, collectors, 1)
+	programs.Await(t, "the new login is shared", func() bool { return c.metric(b, "tnode_verified_accounts") > len(collectors) })
+	restart("after the old host has restarted", a, before)
+	restart("after a downgrade", b, before)
+	restart("with one host upgraded again", b, now)
+	restart("with both hosts upgraded", a, now)
+
+	c.awaitLevel(level.Newest)
+	c.awaitHealthy()
+	c.checkWrites("at the new level", a, collectors, 0)
+	c.awaitFastHashes(len(collectors))
+	r, _ := http.NewRequest(http.MethodPost, "http://"+a.HTTP+"/rest/sql", strings.NewReader("SHOW DATABASES"))
+	r.Header.Set("Authorization", "Taosd "+token[1])
+	if _, answer := testhost.Do(t, r); !strings.Contains(answer, "plant") {
+		t.Errorf("a token of the previous release: %s", answer)
+	}
+
+	for _, p := range c.Processes() {
+		p.Stop()
+	}
+	for _, p := range c.Processes() {
+		p.Start()
+	}
+	c.awaitHealthy()
+	for _, h := range c.Hosts {
+		c.checkWrites("after a restart of the site", h, collectors, 0)
+	}
+}
+
+// upgradePipeAccounts upgrades the source of a pipe that copies accounts, and then its sink, where an account has claimed alarm_log.
+func upgradePipeAccounts(t *testing.T, before, now string) {
+	source, sink := newCluster(t, before), newCluster(t, before)
+	runIn(t, ".", filepath.Join(before, "tnode"), "pipe", "start", "-i", "p", "-f", source.Hosts[0].HTTP, "-t", sink.Hosts[0].HTTP, "--users")
+	sink.must("CREATE USER guest PASS 'something' CREATEDB 1")
+	claim := func() error {
+		guest := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + sink.Hosts[0].HTTP}, User: "guest", Password: "something"})
+		defer guest.Close()
+		_, err := guest.Handshake(t.Context(), replication.HandshakeRequest{
+			Stream: op.StreamID{Source: 77, Group: 2, Pipe: 1}, Database: meta.AlarmDatabase, Options: meta.DefaultOptions(),
+		})
+		return err
+	}
+	programs.AwaitSeen(t, "the previous release lets guest create alarm_log", func() (bool, string) {
+		err := claim()
+		return err == nil, fmt.Sprint(err)
+	})
+
+	// The sink gets an account with a fast hash at each stage, and stores that only at the last one.
+	for _, h := range source.Hosts {
+		source.upgrade(h, now)
+	}
+	source.awaitLevel(level.Newest)
+	var collectors []collector
+	copyCollector := func(name string) {
+		t.Helper()
+		collectors = append(collectors, source.addCollector(now, source.Hosts[0], name))
+		sink.awaitText("SHOW GRANTS", name)
+	}
+	copyCollector("at_old_sink")
+	sink.checkWrites("at the old sink", sink.Hosts[0], collectors, 1)
+	sink.upgrade(sink.Hosts[0], now)
+	copyCollector("at_mixed_sink")
+	sink.upgrade(sink.Hosts[1], now)
+	sink.awaitLevel(level.Newest)
+	copyCollector("at_new_sink")
+
+	source.must("INSERT INTO d.t VALUES (NOW, 7)")
+	sink.awaitText("SELECT n FROM d.t", "[[7]]")
+	sink.awaitFastHashes(2) // the pipe's account, and the last collector
+	sink.checkWrites("at the new sink", sink.Hosts[0], collectors, 1)
+	sink.awaitFastHashes(4)
+
+	if err := claim(); !strings.Contains(fmt.Sprint(err), "has no REPLICATE") {
+		t.Errorf("the former owner of alarm_log: got %v, want a denial", err)
+	}
+}
