@@ -14,7 +14,7 @@ import (
 )
 
 // This file generates passwords, and gives them a fast hash (User.FastHash). They have 130 random bits, so no number of
-// guesses finds one, and a slow hash adds nothing. See docs/internals/decisions/0071-generated-passwords.md.
+// guesses finds one, and a slow hash adds nothing. See docs/internals/decisions/0075-generated-passwords.md.
 //
 // A generated password is generatedPrefix, 26 random characters of base32, and the CRC-32 of both in 8 hexadecimal digits.
 // Until release 0.5.0, it was only the random characters.

@@ -3,6 +3,7 @@ package clients
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -29,6 +30,13 @@ func readmeSite(t *testing.T) (*readme.Site, *readme.Machine) {
 func runSQL(t *testing.T, site *readme.Site, ref string) {
 	t.Helper()
 	site.Hosts[0].Run(t, "tnode sql <<'END'\n"+docs.Blocks(t, ref, "sql")[0]+"END")
+}
+
+// createAccount runs the first shell block of a page or section on the first host, and returns the password that it prints.
+func createAccount(t *testing.T, site *readme.Site, ref string) (password string) {
+	t.Helper()
+	out := site.Hosts[0].Run(t, docs.Blocks(t, ref, "sh")[0], "tnode_")
+	return regexp.MustCompile(`tnode_\w+`).FindString(out)
 }
 
 // An exampleRun is one example, with the commands that the guide prints for it.
@@ -70,8 +78,8 @@ func TestClientGuide(t *testing.T) {
 	}
 	site.Show(t, "SELECT flow FROM plant.pumps").Want(t, 1, "flow=42.5")
 
-	runSQL(t, site, clientsPage+"#prepare-the-examples")
-	exports := docs.Blocks(t, clientsPage+"#prepare-the-examples", "sh")[0]
+	password := createAccount(t, site, clientsPage+"#prepare-the-examples")
+	exports := strings.Replace(docs.Blocks(t, clientsPage+"#prepare-the-examples", "sh")[1], "=PASSWORD", "="+password, 1)
 	m.Run(t, "tnode init --tls -c other/tnode.cfg --set fqdn=a.example.com a.example.com")
 	impostors := map[string]string{
 		"another CA":   "export TNODE_CA=$PWD/other/ca.crt\n",
@@ -113,9 +121,9 @@ func TestRemoteCommands(t *testing.T) {
 	t.Parallel()
 	site, m := readmeSite(t)
 	runSQL(t, site, "guides/data/queries.md#sample-data")
-	runSQL(t, site, "guides/data/grafana.md")
+	password := createAccount(t, site, "guides/data/grafana.md")
 	site.Run(t, "CREATE USER feeder PASS 'another long one'", "GRANT INSERT ON plant.* TO feeder")
-	login := strings.NewReplacer("USER", "root", "PASSWORD", "'"+readme.Password+"'")
+	login := strings.NewReplacer("grafana:PASSWORD", "grafana:"+password, "USER", "root", "PASSWORD", "'"+readme.Password+"'")
 	m.Run(t, `curl --cacert ca.crt -u 'feeder:another long one' -d 'pump bar=2.5' 'https://a.example.com:6041/write?db=plant'`)
 
 	for _, c := range []struct{ page, prefix, want string }{

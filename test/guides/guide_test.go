@@ -83,6 +83,13 @@ func (g *guide) checkComplete(t *testing.T, except ...string) {
 	}
 }
 
+// generatePassword runs the command of a page that writes a password to a file on the sink, and copies the file to the source.
+func generatePassword(t *testing.T, ref, file string, sink, source *readme.Machine) {
+	t.Helper()
+	sink.Run(t, docs.Command(t, ref, "(umask "))
+	source.Save(file, sink.Run(t, "cat "+file, "tnode_"))
+}
+
 const createMeters = "CREATE STABLE plant.meters (ts TIMESTAMP, v BIGINT) TAGS (k INT)"
 
 // write inserts the rows from..to-1 into plant.meters, spread over eight tables.

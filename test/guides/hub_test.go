@@ -21,9 +21,7 @@ func TestHub(t *testing.T) {
 	n := readme.NewNetwork(t)
 	hub, ship := installPair(t, n, "h1", "h2", "w"), n.Install(docs.Command(t, page, "tnode init "))
 	g := newGuide(t, map[string]*readme.Machine{"the hub": hub.Hosts[0], "ship7": ship.Hosts[0]}, page)
-	for _, m := range g.machines {
-		m.Save("ship7.txt", "a long one\n")
-	}
+	generatePassword(t, page, "ship7.txt", hub.Hosts[0], ship.Hosts[0])
 	hub.CopyCA(ship.Hosts[0], "hub.crt")
 	ship.Run(t, "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE) TAGS (hall INT)",
 		"INSERT INTO plant.p1 USING plant.pumps TAGS (1) VALUES (NOW - 5h, 10) (NOW - 3h, 15)")

@@ -26,8 +26,8 @@ func newTwins(t *testing.T, a, b *readme.Site) twins {
 	machines := map[string]*readme.Machine{"a": a.Hosts[0], "b": b.Hosts[0]}
 	for _, m := range machines {
 		m.Save("root.txt", readme.Password+"\n")
-		m.Save("mirror.txt", "a long one\n")
 	}
+	generatePassword(t, "reference/pipes.md#create-an-account-manually", "mirror.txt", b.Hosts[0], a.Hosts[0])
 	a.CopyCA(b.Hosts[0], "a.crt")
 	b.CopyCA(a.Hosts[0], "b.crt")
 	a.Run(t, createMeters)
