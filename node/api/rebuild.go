@@ -34,7 +34,10 @@ func (h *backupHandler) addRebuild(plan *format.Plan, r *http.Request, s access.
 	}
 
 	plan.Rebuild, plan.Users, err = h.rebuilder.Save(manifestSum, query.Get("schedule"))
-	return err
+	if err != nil {
+		return err
+	}
+	return checkLogin(r.Context()) // a thief must not get the hash of the password that has replaced the stolen one
 }
 
 // restoreRecords serves only root on the Unix socket, because it sets root's password and creates administrators.

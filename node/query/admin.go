@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file dispatches the statements that change the cluster's metadata: dnodes (data hosts),
@@ -81,6 +82,9 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account))
 		})
 	case *sql.AlterUser:
+		if s.Login == nil { // root on the Unix socket must succeed even while a thief keeps changing root's password
+			ctx = rpc.WithWriter(ctx, e.cluster.View(), s.Account())
+		}
 		return access.WithGate(ctx, e.hashing, s, "account changes", func() error {
 			return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account))
 		})

@@ -45,9 +45,9 @@ func TestRequestEndsWithItsLogin(t *testing.T) {
 	}
 }
 
-// changeDuring repeats steal in several goroutines, and changes the password of viewer meanwhile. It returns when
+// changeDuring repeats steal in several goroutines, and calls change once it has succeeded. It returns when
 // they have stopped. steal reports whether it has succeeded.
-func changeDuring(t *testing.T, c *testhost.Cluster, password string, steal func(thief int) bool) {
+func changeDuring(t *testing.T, change func(), steal func(thief int) bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -65,7 +65,7 @@ func changeDuring(t *testing.T, c *testhost.Cluster, password string, steal func
 		})
 	}
 	programs.Await(t, "a thief has got in", func() bool { return inside.Err() != nil })
-	c.Exec("ALTER USER viewer PASS '" + password + "'")
+	change()
 }
 
 const (
@@ -80,7 +80,8 @@ func TestTokenDoesNotOutlivePassword(t *testing.T) {
 	c.Exec("CREATE USER viewer PASS 'password0'")
 	for round := range rounds {
 		var last [thieves]struct{ Token string }
-		changeDuring(t, c, fmt.Sprint("password", round+1), func(thief int) bool {
+		change := func() { c.Exec(fmt.Sprintf("ALTER USER viewer PASS 'password%d'", round+1)) }
+		changeDuring(t, change, func(thief int) bool {
 			status, answer, _ := apitest.Request(h, http.MethodPost, "/api/v1/login?display=1", "viewer", fmt.Sprint("password", round), "")
 			return status == http.StatusOK && json.Unmarshal([]byte(answer), &last[thief]) == nil
 		})
@@ -95,21 +96,27 @@ func TestTokenDoesNotOutlivePassword(t *testing.T) {
 	}
 }
 
-// The thief keeps setting the stolen password again.
+// The thief keeps setting root's stolen password again. The operator's change must succeed at once, and must last.
 func TestThiefCannotUndoPasswordChange(t *testing.T) {
 	t.Parallel()
 	c := testhost.StartPair(t)
-	c.Exec("CREATE USER viewer PASS 'original'")
+	operator := testhost.DialSocket(t, c.Hosts[1])
+	setPassword := func(password string) {
+		t.Helper()
+		if _, err := operator.PostOnce(t.Context(), "/rest/sql", []byte("ALTER USER root PASS '"+password+"'")); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for round := range rounds {
-		c.Exec("ALTER USER viewer PASS 'stolen one'")
-		changeDuring(t, c, "a new one", func(thief int) bool {
-			_, answer, _ := apitest.Request(c.Hosts[thief%2], http.MethodPost, "/rest/sql", "viewer", "stolen one", "ALTER USER viewer PASS 'stolen one'")
+		setPassword("stolen one")
+		changeDuring(t, func() { setPassword("a new one") }, func(thief int) bool {
+			_, answer, _ := apitest.Request(c.Hosts[thief%2], http.MethodPost, "/rest/sql", "root", "stolen one", "ALTER USER root PASS 'stolen one'")
 			return strings.HasPrefix(answer, `{"code":0,`)
 		})
 
-		c.Exec("GRANT READ ON *.* TO viewer") // follows the thief's statements in the log
-		programs.Await(t, fmt.Sprint("the operator's password is in force after change ", round+1), func() bool {
-			return c.Services(0).Access.UserOf(access.Session{User: "viewer"}).VerifyPassword("a new one")
-		})
+		programs.Query(t, operator, fmt.Sprintf("ALTER CLUSTER NAME 'round %d'", round)) // follows the thief's statements in the log
+		if !c.Services(1).Access.UserOf(access.Session{User: "root"}).VerifyPassword("a new one") {
+			t.Fatalf("the thief has undone change %d", round+1)
+		}
 	}
 }
