@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"crypto/rand"
 	"flag"
 	"fmt"
 	"net"
@@ -15,8 +14,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/readme"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 	"github.com/tarbitrator/tarbitrator/test/support/settled"
 )
 
@@ -50,7 +51,7 @@ type site struct {
 
 func TestSite(t *testing.T) {
 	s := installSite(t)
-	fmt.Printf("%-28s %10s %10s %9s %12s\n", "event", "median", "longest", "refusals", "next period")
+	fmt.Printf("%-28s %10s %10s %10s %9s %11s %12s\n", "event", "shortest", "median", "longest", "refusals", "hosts' CPU", "next period")
 	s.measure("no fault, at once", 0, func(*readme.Machine) time.Time { return time.Now() })
 	for range *rounds {
 		s.measure("master killed, in turn", period, s.kill)
@@ -65,13 +66,14 @@ func installSite(t *testing.T) *site {
 
 	// These are the statements of tnode collector add. The installation has run that command, which created the database.
 	accounts := cmp.Or(*accountCount, *gatewayCount)
-	password := rand.Text()
+	passwords := map[string]string{}
 	for i := range *gatewayCount {
 		account := fmt.Sprint("gateway", i%accounts)
 		if i < accounts {
-			s.Run(t, "CREATE USER "+account+" PASS '"+password+account+"' SYSINFO 0", "GRANT INSERT ON plant.* TO "+account)
+			passwords[account] = meta.GeneratePassword()
+			s.Run(t, "CREATE USER "+account+" PASS '"+passwords[account]+"' SYSINFO 0", "GRANT INSERT ON plant.* TO "+account)
 		}
-		s.gateways = append(s.gateways, newGateway(t, s.Site, i, account, password+account))
+		s.gateways = append(s.gateways, newGateway(t, s.Site, i, account, passwords[account]))
 	}
 
 	s.runPeriod()
@@ -94,13 +96,35 @@ func (s *site) measure(event string, spread time.Duration, inject func(master *r
 	s.runPeriod()
 
 	s.sample()
+	before := s.cpuTimes()
 	outages, refusals := s.deliver(inject(s.Hosts[master]), spread)
 	s.stopping.Wait()
+	var cpu time.Duration
+	for pid, used := range s.cpuTimes() {
+		cpu += used - before[pid]
+	}
 
 	// Work that a new master begins later, such as the stream's, would delay these batches.
 	later, laterRefusals := s.runPeriod()
-	fmt.Printf("%-28s %10s %10s %9d %12s\n",
-		event, ms(outages[len(outages)/2]), ms(slices.Max(outages)), refusals+laterRefusals, ms(slices.Max(later)))
+	fmt.Printf("%-28s %10s %10s %10s %9d %11s %12s\n",
+		event, ms(outages[0]), ms(outages[len(outages)/2]), ms(slices.Max(outages)), refusals+laterRefusals, ms(cpu), ms(slices.Max(later)))
+}
+
+// cpuTimes returns the CPU time of each running host, by process ID.
+func (s *site) cpuTimes() map[int]time.Duration {
+	times := map[int]time.Duration{}
+	for _, host := range s.Hosts {
+		if host.Service.Cmd == nil {
+			continue
+		}
+		pid := host.Service.Cmd.Process.Pid
+		used, err := rig.ProcessCPUTime(pid)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		times[pid] = used
+	}
+	return times
 }
 
 // settle starts the hosts that are down, and waits until the pair is in sync. It returns the index of the master.
