@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 var hostTwo = peer.Identity{Cluster: testCluster, Host: 2, Secret: peer.Secret{42}}
@@ -68,7 +69,7 @@ func TestSurvivorDeclaredLostIsRefused(t *testing.T) {
 		if !strings.Contains(why, peer.AbandonedPrefix) {
 			t.Errorf("refused because %q", why)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(wait.Limit):
 		t.Error("the host that was declared lost was not refused")
 	}
 	other := connect(t, s.addr, s.store.UUID(), hostTwo)

@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // testServer is a server under test.
@@ -118,7 +119,7 @@ func connectKeyed(t *testing.T, addr string, witness id.UUID, self peer.Identity
 	runNet(t, c.Net)
 	select {
 	case <-up:
-	case <-time.After(20 * time.Second):
+	case <-time.After(wait.Limit):
 		t.Fatalf("no link to the arbitrator: %+v", c.Links())
 	}
 	return c
@@ -149,7 +150,7 @@ func (c *client) roundTrip(t *testing.T, m peer.Message) peer.Message {
 	select {
 	case a := <-c.answers:
 		return a
-	case <-time.After(20 * time.Second):
+	case <-time.After(wait.Limit):
 		t.Fatalf("no answer to %+v", m)
 		return peer.Message{}
 	}
@@ -367,7 +368,7 @@ func TestEnrolmentKey(t *testing.T) {
 		n.SetPeers([]peer.Peer{{UUID: s.store.UUID(), Addrs: []string{s.addr}, Arbitrator: true, AdmissionKey: c.key}})
 		runNet(t, n)
 		var link peer.Link
-		for end := time.Now().Add(20 * time.Second); link.State != peer.LinkUp && link.Cause == nil && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(wait.Limit); link.State != peer.LinkUp && link.Cause == nil && time.Now().Before(end); time.Sleep(time.Millisecond) {
 			if l := n.Links(); len(l) > 0 {
 				link = l[0]
 			}
@@ -386,7 +387,7 @@ func (c *client) awaitRefusal(t *testing.T, want error) {
 	t.Helper()
 	poll := time.NewTicker(5 * time.Millisecond)
 	defer poll.Stop()
-	for end := time.Now().Add(20 * time.Second); !errors.Is(c.Links()[0].Cause, want); <-poll.C {
+	for end := time.Now().Add(wait.Limit); !errors.Is(c.Links()[0].Cause, want); <-poll.C {
 		if time.Now().After(end) {
 			t.Fatalf("the link is %+v, want the error %v", c.Links()[0], want)
 		}
@@ -494,7 +495,7 @@ func TestStatusOfStaleDirectory(t *testing.T) {
 	refuser.SetPeers([]peer.Peer{{UUID: s.store.UUID(), Addrs: []string{s.addr}, Arbitrator: true}})
 	runNet(t, refuser)
 	var st Status
-	for end := time.Now().Add(20 * time.Second); len(st.Clusters) == 0 || !st.Clusters[0].Stale; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); len(st.Clusters) == 0 || !st.Clusters[0].Stale; time.Sleep(10 * time.Millisecond) {
 		if st = status(t, s.Server); time.Now().After(end) {
 			t.Fatalf("the status does not report a stale directory: %+v", st)
 		}
@@ -523,7 +524,7 @@ func TestLowSpaceStatus(t *testing.T) {
 	s := serve(t, disk)
 	await := func(want DiskState) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); status(t, s.Server).Disk.State != want; time.Sleep(10 * time.Millisecond) {
+		for end := time.Now().Add(wait.Limit); status(t, s.Server).Disk.State != want; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("the disk is %q, want %q", status(t, s.Server).Disk, want)
 			}

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	testwait "github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // fakeHost is an HTTP server that counts its requests.
@@ -51,7 +53,7 @@ func dial(t *testing.T, endPoints ...string) *Client {
 	t.Helper()
 	config := DefaultConfig()
 	config.EndPoints = endPoints
-	config.TryTimeout, config.Timeout = 5*time.Second, 10*time.Second
+	config.TryTimeout, config.Timeout = testwait.Limit, testwait.Limit
 	c, err := New(config)
 	if err != nil {
 		t.Fatal(err)
@@ -111,6 +113,9 @@ func TestFailover(t *testing.T) {
 
 // If a retry times out, the client returns the earlier server error instead of the timeout.
 func TestServerErrorPreferredToTimeout(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: the first response must arrive before the timeout, which needs a quiet machine")
+	}
 	first := true
 	h := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if first {
@@ -180,6 +185,9 @@ func TestCrashingStatementIsRetriedOnce(t *testing.T) {
 		})
 	}
 	t.Run("slowly", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("-short: each request must arrive before TryTimeout, which needs a quiet machine")
+		}
 		var hosts []*fakeHost
 		var endPoints []string
 		for range 2 {

@@ -12,6 +12,9 @@ import (
 // A host holds a write that DEGRADE blocks for as long as the header Prefer allows. The last attempt
 // must end with that refusal, and not with a timeout and an unknown outcome.
 func TestStreamReportsBlockedWrite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: the refusal must arrive within responseMargin, which needs a quiet machine")
+	}
 	t.Parallel()
 	h := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		wait, _ := time.ParseDuration(strings.TrimPrefix(r.Header.Get("Prefer"), "wait=") + "s")

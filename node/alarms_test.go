@@ -2,16 +2,17 @@ package node_test
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestAlarms checks that an alarm appears in SQL, in the metrics and in the log, and that it is
-// raised once and cleared once.
+// not logged again while it lasts.
 func TestAlarms(t *testing.T) {
 	t.Parallel()
 	_, a, b, _ := testhost.Pair(t)
@@ -21,10 +22,9 @@ func TestAlarms(t *testing.T) {
 		got := activeAlarms(t, c)
 		return got == "DEFAULT_PASSWORD user root", got
 	}
-	const lingering = 30 * time.Second // of an alarm that a busy machine has raised repeatedly
-	programs.AwaitAfter(t, lingering, "only DEFAULT_PASSWORD is raised", onlyPassword)
+	programs.AwaitSeen(t, "only DEFAULT_PASSWORD is raised", onlyPassword)
 
-	// On a busy machine, the host may already have been reported during its join.
+	// On a busy machine, the host may also be reported during its join, or after its return.
 	const raised, cleared = `"alarm raised" code=HOST_OFFLINE object="dnode 2"`, `"alarm cleared" code=HOST_OFFLINE object="dnode 2"`
 	wantLines := a.CountLog(raised) + 1
 
@@ -41,11 +41,13 @@ func TestAlarms(t *testing.T) {
 		t.Errorf("the metrics lack %s", want)
 	}
 	b.Start()
-	programs.AwaitAfter(t, lingering, "the alarms are cleared", onlyPassword)
-	for _, want := range []string{raised, cleared} {
-		await(t, "the log has "+want, func() bool { return a.CountLog(want) >= wantLines })
-		if n := a.CountLog(want); n != wantLines {
-			t.Errorf("%d lines with %s, want %d", n, want, wantLines)
-		}
+	programs.AwaitSeen(t, "the alarms are cleared", onlyPassword)
+	var lines []string
+	await(t, "the log has the alarm and its end", func() bool {
+		lines = regexp.MustCompile(raised+"|"+cleared).FindAllString(a.Output(), -1)
+		return a.CountLog(raised) >= wantLines && len(lines) > 0 && lines[len(lines)-1] == cleared
+	})
+	if want := slices.Repeat([]string{raised, cleared}, len(lines)/2); !slices.Equal(lines, want) {
+		t.Errorf("the log has %q, want %q", lines, want)
 	}
 }

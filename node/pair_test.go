@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -43,7 +44,7 @@ func TestNoQuorum(t *testing.T) {
 	await(t, "the host reports that the cluster is unavailable", func() bool {
 		return columnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0")
 	})
-	ctx, cancel := context.WithTimeout(context.Background(), 1_000_000_000)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if _, err := onA.Exec(ctx, "INSERT INTO d.t VALUES (1700000000000, 1)"); err == nil {
 		t.Fatal("a host without a quorum accepted a row")

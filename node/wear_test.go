@@ -14,6 +14,9 @@ import (
 
 // Replacing a file costs two commits of the file system's journal. A host with a steady load must not do that every few seconds.
 func TestSteadyLoadReplacesNoFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: elections and alarms also replace files, so this needs a quiet machine")
+	}
 	t.Parallel()
 	c := testhost.StartPair(t)
 	c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1")

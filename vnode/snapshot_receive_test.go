@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/powercut"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )
@@ -182,7 +183,7 @@ func TestRemovalResumesAfterRestart(t *testing.T) {
 	must(t, v.Close())
 	v = openAt(t, cfg, 10)
 	go func() { _ = v.Run(t.Context()) }()
-	eventually(t, "the rest is removed", func() bool {
+	wait.Until(t, "the rest is removed", func() bool {
 		names, err := os.ReadDir(cfg.Dir)
 		return err == nil && len(names) == 1
 	})
@@ -334,7 +335,7 @@ func cutPowerAtSnapshot(t *testing.T, dir string) {
 		if err := v.Install(cutIndex); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the old state is removed", func() bool {
+		wait.Until(t, "the old state is removed", func() bool {
 			names, err := os.ReadDir(dir)
 			return err == nil && len(names) == 1
 		})

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -474,7 +475,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 	if _, _, err := old.Read(nil); !errors.Is(err, fault.ErrReplaced) {
 		t.Errorf("a snapshot of the old state: got %v", err)
 	}
-	eventually(t, "the old state is removed", func() bool {
+	wait.Until(t, "the old state is removed", func() bool {
 		names, err := os.ReadDir(cfg.Dir)
 		return err == nil && len(names) == 1
 	})
@@ -489,14 +490,5 @@ func TestReadersOfAnOldState(t *testing.T) {
 	}
 	if err := <-running; !errors.Is(err, context.Canceled) {
 		t.Errorf("run ended with %v", err)
-	}
-}
-
-func eventually(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
 	}
 }

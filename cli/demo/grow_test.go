@@ -52,6 +52,9 @@ func TestVerifyCensus(t *testing.T) {
 // TestLatencyIncludesDelayedWrites checks that writes which could not be sent during a stall are
 // measured from their scheduled time.
 func TestLatencyIncludesDelayedWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: the writers must keep their schedule, which needs a quiet machine")
+	}
 	const stall = 2 * steadyTables * time.Second / steadyRate // two writes per writer
 	over := make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

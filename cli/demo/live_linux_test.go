@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/tty"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // openTerminal opens a pseudo-terminal. screen records everything that is written to user.
@@ -59,7 +60,7 @@ func (r *recorder) text() string {
 
 func (r *recorder) await(t *testing.T, what string) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !strings.Contains(r.text(), what); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); !strings.Contains(r.text(), what); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("the terminal never shows %q:\n%q", what, r.text())
 		}

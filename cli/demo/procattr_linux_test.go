@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // If parentLog is set in the environment, the test binary acts as a demo that starts one child
@@ -39,9 +41,9 @@ func TestChildrenDieWithTheDemo(t *testing.T) {
 	kept, pid := killedParent(t, parentKeeps+"=1")
 	defer syscall.Kill(pid, syscall.SIGKILL)
 	stat, _ := killedParent(t)
-	for end := time.Now().Add(30 * time.Second); isRunning(stat); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); isRunning(stat); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("the child still runs 30 s after the demo was killed")
+			t.Fatal("the child still runs after the demo was killed")
 		}
 	}
 	if !isRunning(kept) { // it has had more time to exit than the other child

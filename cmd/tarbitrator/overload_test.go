@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // fakeHost is a member of a simulated cluster.
@@ -62,8 +63,8 @@ func connectHost(t *testing.T, at string, w id.UUID, c id.Cluster, key peer.Secr
 	t.Cleanup(func() { cancel(); <-done })
 	select {
 	case <-h.up:
-	case <-time.After(20 * time.Second):
-		t.Fatalf("cluster %d: no link within 20 s: %+v", c, h.Links())
+	case <-time.After(wait.Limit):
+		t.Fatalf("cluster %d: no link: %+v", c, h.Links())
 	}
 	return h
 }
@@ -85,8 +86,8 @@ func (h *fakeHost) sendForGroups(t *testing.T, kind peer.Kind, first, n int) (re
 				if m.Refusal != 0 {
 					refused++
 				}
-			case <-time.After(60 * time.Second):
-				t.Fatalf("no answer within 60 s")
+			case <-time.After(wait.Limit):
+				t.Fatal("no answer")
 			}
 		}
 	}
@@ -279,7 +280,7 @@ func TestUnauthenticatedFlood(t *testing.T) {
 		}}})
 		select {
 		case <-h.responses:
-		case <-time.After(20 * time.Second):
+		case <-time.After(wait.Limit):
 			t.Fatalf("no vote in term %d", term)
 		}
 		slowest, peak = max(slowest, time.Since(began)), max(peak, residentMiB(t, p))

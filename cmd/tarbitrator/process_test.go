@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -39,7 +40,7 @@ func port(p *programs.Process) string { return strings.TrimPrefix(p.Peer, "127.0
 func lookupUUID(t *testing.T, at string) id.UUID {
 	t.Helper()
 	unauthenticated := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Limit)
 	defer cancel()
 	for ctx.Err() == nil {
 		body, err := unauthenticated.CallAddr(ctx, at, peer.Secret{}, "cluster.lookup", []byte(`{"end_point":"a:6030"}`))
@@ -90,23 +91,20 @@ func requestVote(t *testing.T, at string, from uint64, term uint64) bool {
 		_ = host.Run(ctx, l)
 	}()
 	defer func() { cancel(); <-done }()
-	wait := func(what string, c <-chan struct{}) {
-		select {
-		case <-c:
-		case <-time.After(20 * time.Second):
-			t.Fatalf("no %s within 20 s: %+v", what, host.Links())
-		}
-	}
 	answer := func(what string) peer.Message {
 		select {
 		case m := <-answers:
 			return m
-		case <-time.After(20 * time.Second):
+		case <-time.After(wait.Limit):
 			t.Fatalf("no answer to %s", what)
 			return peer.Message{}
 		}
 	}
-	wait("link", up)
+	select {
+	case <-up:
+	case <-time.After(wait.Limit):
+		t.Fatalf("no link: %+v", host.Links())
+	}
 	host.Send(w, peer.Beats, []peer.Message{{Kind: peer.KindEnroll, Group: 7, To: 3, Enroll: &peer.Enroll{Witness: w}}})
 	if m := answer("enrolment"); m.Kind != peer.KindEnrolled {
 		t.Fatalf("enrolment: %+v", m)

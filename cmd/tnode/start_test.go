@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // TestMain runs the test binary as tnode if RUN_AS_TNODE is set.
@@ -36,7 +38,7 @@ func TestSecondSignalKills(t *testing.T) {
 	}()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for range 500 {
+	for end := time.Now().Add(wait.Limit); time.Now().Before(end); {
 		select {
 		case <-ended:
 			if status := host.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGTERM {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/test/support/tty"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // A password is not echoed. Ctrl-C at the prompt ends the program and restores echo.
@@ -51,7 +52,7 @@ func TestAskPassword(t *testing.T) {
 				return state.Lflag&unix.ECHO != 0
 			}
 			// The prompt is printed shortly before echo is disabled.
-			for end := time.Now().Add(20 * time.Second); echoes(); time.Sleep(time.Millisecond) {
+			for end := time.Now().Add(wait.Limit); echoes(); time.Sleep(time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatal("echo was not disabled")
 				}
@@ -100,7 +101,7 @@ func TestPrompt(t *testing.T) {
 			if got != want {
 				t.Errorf("asked %q, want %q", got, want)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(wait.Limit):
 			t.Errorf("%q was not received", want)
 		}
 	}
@@ -144,7 +145,7 @@ func TestPrompt(t *testing.T) {
 	statement("DELETE FROM u")
 	statement("DROP DATABASE e")
 	typed("exit\r")
-	late := time.AfterFunc(20*time.Second, func() { tool.Process.Kill() })
+	late := time.AfterFunc(wait.Limit, func() { tool.Process.Kill() })
 	defer late.Stop()
 	if err := tool.Wait(); err != nil {
 		t.Errorf("the shell did not exit cleanly: %v", err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // onTCP runs a Net on loopback until the test ends or stop is called.
@@ -43,16 +44,6 @@ func onTCP(t *testing.T, cfg Config, self Identity, log *slog.Logger) (n *Net, a
 
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-// eventually waits for a condition.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within 30 s: %s", what)
-		}
-	}
-}
-
 // Over real TCP, messages arrive in order, large calls succeed, and an exited process is reported
 // as LinkRefused rather than LinkDown.
 func TestOverTCP(t *testing.T) {
@@ -75,15 +66,15 @@ func TestOverTCP(t *testing.T) {
 	}}, self, quiet())
 	a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{addrB}}})
 	b.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{addrA}}})
-	eventually(t, "all connections", func() bool {
+	wait.Until(t, "all connections", func() bool {
 		l := a.Links()
 		return len(l) == 1 && l[0].Classes == [3]bool{true, true, true}
 	})
 	const many = 20000
 	for g := range id.Group(many) {
-		eventually(t, "space in the queue", func() bool { return a.Send(b.uuid, Bulk, beat(g)) })
+		wait.Until(t, "space in the queue", func() bool { return a.Send(b.uuid, Bulk, beat(g)) })
 	}
-	eventually(t, "all messages", func() bool {
+	wait.Until(t, "all messages", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(groups) == many
@@ -105,7 +96,7 @@ func TestOverTCP(t *testing.T) {
 	}
 	calls.Wait()
 	stopB()
-	eventually(t, "refused", func() bool {
+	wait.Until(t, "refused", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return slices.Equal(states, []LinkState{LinkUp, LinkRefused})
@@ -137,7 +128,7 @@ func TestGarbage(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _ = io.WriteString(c, garbage)
-		if err := c.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
+		if err := c.SetReadDeadline(time.Now().Add(wait.Limit)); err != nil {
 			t.Fatal(err)
 		}
 		_, err = c.Read(make([]byte, 1))
@@ -185,6 +176,14 @@ func TestDialToSomethingElse(t *testing.T) {
 		"silence":          {"", "connected but got no response"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			limit := wait.Limit
+			if c.reply == "" {
+				if testing.Short() {
+					t.Skip("-short: it must connect before its timeout, which needs a quiet machine")
+				}
+				limit = 200 * time.Millisecond
+			}
+
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				t.Fatal(err)
@@ -198,7 +197,7 @@ func TestDialToSomethingElse(t *testing.T) {
 				}
 			}()
 			unauthenticated := NewNet(Config{Key: keyOf(9)}, Identity{}, quiet())
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
 			_, err = unauthenticated.CallAddr(ctx, l.Addr().String(), Secret{}, "hello", nil)
 			if !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), c.want) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // cluster starts hosts on the loopback interface, each with its own ports.
@@ -91,7 +92,7 @@ func (cl *cluster) start(n byte, start uint64, edit ...func(*Config)) *testHost 
 // awaitHost waits until r's state of host n satisfies cond.
 func (r *testHost) awaitHost(t *testing.T, n byte, what string, cond func(Host) bool) {
 	t.Helper()
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(wait.Limit)
 	for {
 		if cond(r.Host(uuid(n))) {
 			return
@@ -226,7 +227,7 @@ func TestRunLeaksNoGoroutines(t *testing.T) {
 	a.awaitHost(t, 2, "alive", inState(Alive, 1))
 	a.stop()
 	b.stop()
-	for end := time.Now().Add(20 * time.Second); runtime.NumGoroutine() > before; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); runtime.NumGoroutine() > before; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			stacks := make([]byte, 1<<20)
 			t.Fatalf("%d goroutines, %d before:\n%s", runtime.NumGoroutine(), before, stacks[:runtime.Stack(stacks, true)])

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // writeAlertScript creates an alertCommand that runs the given shell lines. The returned function
@@ -203,13 +204,13 @@ func TestAlertCommandHangs(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "timed out after") {
 		t.Errorf("got %v", err)
 	}
-	for end := time.Now().Add(10 * time.Second); processGroupAlive(received()); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); processGroupAlive(received()); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("its processes still run")
 		}
 	}
 	command, _ = writeAlertScript(t, `sleep 3 &`)
-	if output, err := command.exec(t.Context(), message{}, 20*time.Second); err != nil {
+	if output, err := command.exec(t.Context(), message{}, wait.Limit); err != nil {
 		t.Errorf("command that leaves a child running: %v, %s", err, output)
 	}
 }

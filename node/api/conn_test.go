@@ -17,6 +17,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // startServer runs a server with a connection limit, and returns it and its address.
@@ -62,7 +63,7 @@ func dialAndSend(t *testing.T, addr, data string) net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	if err := c.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(wait.Limit)); err != nil {
 		t.Fatal(err)
 	}
 	io.WriteString(c, data) // the server may have closed the connection already
@@ -123,7 +124,7 @@ func dialFrom(t *testing.T, ip, addr string) net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	if err := c.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(wait.Limit)); err != nil {
 		t.Fatal(err)
 	}
 	return c

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // All clients have one address, so each would block the next if it kept its turn.
@@ -29,7 +30,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		c, err := net.Dial("tcp", addr)
 		vtest.Must(t, err)
 		t.Cleanup(func() { c.Close() })
-		vtest.Must(t, c.SetDeadline(time.Now().Add(time.Minute)))
+		vtest.Must(t, c.SetDeadline(time.Now().Add(wait.Limit)))
 		return c
 	}
 	secure := func() *tls.Conn { return tls.Client(dial(), &tls.Config{InsecureSkipVerify: true}) }
@@ -94,7 +95,7 @@ func (c helloConn) Read(b []byte) (int, error) {
 func beginPing(t *testing.T, ip, addr string, results chan<- error) {
 	t.Helper()
 	c := dialFrom(t, ip, addr)
-	vtest.Must(t, c.SetDeadline(time.Now().Add(time.Minute)))
+	vtest.Must(t, c.SetDeadline(time.Now().Add(wait.Limit)))
 	hello, sent := context.WithCancel(t.Context())
 	go func() {
 		defer sent()
@@ -107,7 +108,7 @@ func beginPing(t *testing.T, ip, addr string, results chan<- error) {
 // After a failover, the collectors behind one router connect at the same moment.
 func TestFleetBehindOneAddress(t *testing.T) {
 	const collectors = 600
-	addr, open := serveBehindGate(t, DefaultConfig().MaxConnections, time.Minute)
+	addr, open := serveBehindGate(t, DefaultConfig().MaxConnections, wait.Limit)
 	results := make(chan error, collectors)
 	for range collectors {
 		beginPing(t, "127.0.0.1", addr, results)
@@ -124,7 +125,7 @@ func TestFleetBehindOneAddress(t *testing.T) {
 // The connection limit bounds the handshakes that wait, at the expense of the address that has the most.
 func TestHandshakeFloodIsEvicted(t *testing.T) {
 	const maxConns, flood = 20, 200
-	addr, open := serveBehindGate(t, maxConns, time.Minute)
+	addr, open := serveBehindGate(t, maxConns, wait.Limit)
 	collectors, attacker := make(chan error, 2), make(chan error, flood)
 	beginPing(t, "127.0.0.2", addr, collectors)
 	for range flood {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // servePlainToo serves TLS, and lists every address in plainClients. It returns a function that connects.
@@ -30,7 +31,7 @@ func servePlainToo(t *testing.T, requireCertificate bool, prepare func(*Server))
 		c, err := net.Dial("tcp", addr)
 		vtest.Must(t, err)
 		t.Cleanup(func() { c.Close() })
-		vtest.Must(t, c.SetDeadline(time.Now().Add(time.Minute)))
+		vtest.Must(t, c.SetDeadline(time.Now().Add(wait.Limit)))
 		return c
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // serveWith runs a server with the readiness check ready, and returns the URL of handler.
@@ -67,7 +69,7 @@ func TestClientLeavesBeforeReady(t *testing.T) {
 	}
 	select {
 	case <-cancelled:
-	case <-time.After(10 * time.Second):
+	case <-time.After(wait.Limit):
 		t.Fatal("the request still waits after its client has disconnected")
 	}
 }

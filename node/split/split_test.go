@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -110,7 +111,7 @@ func TestHostFollowsTheView(t *testing.T) {
 	step := func(round uint64, phase meta.SplitPhase, done func() bool) {
 		t.Helper()
 		h.step(round, phase)
-		for until := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
+		for until := time.Now().Add(wait.Limit); !done(); time.Sleep(time.Millisecond) {
 			if time.Now().After(until) {
 				t.Fatalf("timed out in round %d, %s: %+v", round, phase, h.shipped.Load())
 			}

@@ -5,13 +5,20 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // TestPairSurvivesEachOfThree kills each of the three processes in turn. Statements must keep
 // succeeding, and at the end both hosts must have identical data with all acknowledged rows.
 func TestPairSurvivesEachOfThree(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := startPair(t)
+	arb, a, b, _ := startPair(t)
+	config := client.DefaultConfig()
+	config.Timeout = wait.Limit // "make test" runs this test, also on a busy machine
+	c := programs.DialWith(t, config, a, b)
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	query(t, c, "CREATE STABLE d.st (ts TIMESTAMP, n BIGINT) TAGS (site VARCHAR(8))")

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // Readers of the Record do not block while a write hangs on the disk. Otherwise the watchdog would
@@ -30,7 +31,7 @@ func TestRecordIsReadWhileItIsWritten(t *testing.T) {
 		}()
 		select {
 		case <-read:
-		case <-time.After(10 * time.Second):
+		case <-time.After(wait.Limit):
 			t.Error("a read blocked during a write")
 		}
 	})

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // hold begins a statement that releases its memory when it is aborted.
@@ -44,7 +46,7 @@ func TestBackstopSeesUnchargedMemory(t *testing.T) {
 	t.Cleanup(watching.Wait)
 	watching.Go(func() { b.WatchHeap(t.Context(), usable, slog.New(slog.DiscardHandler)) })
 	ctx, _ := hold(t, b, "a", InitialShareBytes).Context()
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, wait.Limit)
 	defer cancel()
 	uncharged := make([]byte, usable*3/4)
 	runtime.GC()

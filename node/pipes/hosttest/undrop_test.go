@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // forTableAndStable runs a test for a child table and for its super table, each on two new clusters
@@ -167,7 +168,7 @@ func TestDeleteRightAfterUndropDatabase(t *testing.T) {
 		a.Run(t, "DROP PIPE p", "DROP DATABASE d", create)
 		var deletion sync.WaitGroup
 		deletion.Go(func() { // the DELETE fails until the database is undropped
-			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+			for deadline := time.Now().Add(wait.Limit); time.Now().Before(deadline); {
 				if _, err := a.Client.Query(t.Context(), fmt.Sprint("DELETE FROM d.m", i)); err == nil {
 					return
 				}

@@ -16,10 +16,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // A testCase is one line of a file in testdata/cases. The README there describes the fields.
@@ -54,11 +55,11 @@ func TestCases(t *testing.T) {
 			}
 			host = testhost.Start(t, "dropGrace 0").Hosts[0]
 		}
-		db := &database{address: host.HTTP, name: fmt.Sprintf("case%03d", i)}
+		db := &database{host: host, name: fmt.Sprintf("case%03d", i)}
 		for _, c := range group {
 			t.Run(c.ID, func(t *testing.T) {
 				db.setUp(t, c.Setup)
-				if err := db.check(c, db.post(t, c)); err != nil {
+				if err := db.check(c, db.run(t, c, c.Error != 0)); err != nil {
 					t.Errorf("%s\n%s\n%v", c.About, c.SQL, err)
 				}
 			})
@@ -101,9 +102,10 @@ func loadCases(t *testing.T) (groups [][]testCase) {
 
 // A database belongs to one group of cases. The first case that runs creates it.
 type database struct {
-	address, name string
-	created       bool
-	setupErr      error
+	host     *programs.Process
+	name     string
+	created  bool
+	setupErr error
 }
 
 type response struct {
@@ -115,16 +117,29 @@ type response struct {
 
 func (db *database) expand(text string) string { return strings.ReplaceAll(text, "$db", db.name) }
 
+// run is like post, but awaits a statement that continues in the background. One that must fail is then
+// sent again, to learn the reason.
+func (db *database) run(t *testing.T, c testCase, mustFail bool) response {
+	r := db.post(t, c)
+	if r.Code == 0 || !programs.AwaitBackground(t, programs.Dial(t, db.host), &client.Error{Code: r.Code, Text: r.Desc}) {
+		return r
+	}
+	if mustFail {
+		return db.post(t, c)
+	}
+	return response{}
+}
+
 // post sends the statement of c, with its account and time zone.
 func (db *database) post(t *testing.T, c testCase) (r response) {
-	target := fmt.Sprintf("http://%s/rest/sql/%s?conn_tz=%s", db.address, db.name, url.QueryEscape(cmp.Or(c.Zone, "UTC")))
+	target := fmt.Sprintf("http://%s/rest/sql/%s?conn_tz=%s", db.host.HTTP, db.name, url.QueryEscape(cmp.Or(c.Zone, "UTC")))
 	req, err := http.NewRequest(http.MethodPost, target, strings.NewReader(db.expand(c.SQL)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	user, password, _ := strings.Cut(cmp.Or(db.expand(c.As), "root:taosdata"), ":")
 	req.SetBasicAuth(user, password)
-	resp, err := (&http.Client{Timeout: time.Minute}).Do(req)
+	resp, err := (&http.Client{Timeout: wait.Limit}).Do(req)
 	if err != nil {
 		t.Fatalf("%s: %v", c.SQL, err)
 	}
@@ -142,7 +157,7 @@ func (db *database) setUp(t *testing.T, setup []string) {
 		db.created = true
 		for _, line := range append([]string{"CREATE DATABASE $db KEEP 36500"}, setup...) {
 			statement, mustFail := strings.CutPrefix(line, "!")
-			if r := db.post(t, testCase{SQL: statement}); (r.Code != 0) != mustFail {
+			if r := db.run(t, testCase{SQL: statement}, mustFail); (r.Code != 0) != mustFail {
 				db.setupErr = fmt.Errorf("setup %s: code 0x%04X %s", line, r.Code, r.Desc)
 				break
 			}

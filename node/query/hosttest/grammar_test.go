@@ -30,7 +30,7 @@ func TestDocumentedStatements(t *testing.T) {
 			if machines.MatchString(s) && topic.Name != "SHOW" {
 				continue
 			}
-			if _, err := c.Query(t.Context(), s); err != nil {
+			if _, err := c.Query(t.Context(), s); err != nil && !programs.AwaitBackground(t, c, err) {
 				t.Errorf("%s: %v", s, err)
 			}
 		}

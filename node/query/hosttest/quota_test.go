@@ -21,6 +21,9 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	c.Start()
 	refused := func(code uint16, statement string) bool {
 		_, err := c.Client.Exec(t.Context(), statement)
+		if programs.AwaitBackground(t, c.Client, err) {
+			return false
+		}
 		refusal, ok := errors.AsType[*client.Error](err)
 		if err != nil && (!ok || uint16(refusal.Code) != code || !strings.Contains(refusal.Text, "dnode 2")) {
 			t.Fatalf("%.60s: got %v, want code %#x for dnode 2", statement, err, code)

@@ -81,7 +81,7 @@ func TestStreamOfManyFields(t *testing.T) {
 			}
 			c.Write("plant", lines.String())
 			awaitReady := func() { // a pass takes seconds, and is followed by a rest
-				programs.AwaitAfter(t, 2*time.Minute, "the stream is ready", func() (bool, string) {
+				programs.AwaitSeen(t, "the stream is ready", func() (bool, string) {
 					rows := c.Query("SHOW STREAMS")
 					return programs.Column(t, rows, "status")[0] == "ready", fmt.Sprint(rows.Data)
 				})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // Request sends a request with basic authentication and returns the raw response.
@@ -54,7 +55,7 @@ var LinesTime = time.Now().Add(-time.Hour).Truncate(time.Second)
 // SendLines writes to database d, and resends after 503 as a collector does.
 func SendLines(h *programs.Process, lines string) (status int, answer string, err error) {
 	lines = strings.ReplaceAll(lines, "@", fmt.Sprint(LinesTime.UnixNano()))
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(300 * time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); ; time.Sleep(300 * time.Millisecond) {
 		status, answer, err = Request(h, http.MethodPost, "/write?db=d", "root", "taosdata", lines)
 		if status != http.StatusServiceUnavailable || time.Now().After(end) {
 			return status, answer, err

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/settled"
@@ -164,10 +163,6 @@ func (c *Cluster) Ready() bool {
 	return hosts == len(c.Hosts)
 }
 
-// maxEngagedTime is how long a leader keeps the arbitrator engaged for a replica that has failed many
-// times in a row (rule R18 of docs/internals/quorum.md).
-const maxEngagedTime = 2 * time.Second
-
 // AwaitSettled waits until the cluster has finished its background work; see settled.Check.
 func (c *Cluster) AwaitSettled() {
 	c.T.Helper()
@@ -182,7 +177,7 @@ func (c *Cluster) AwaitHealthy() {
 
 func (c *Cluster) await(what string, check func(context.Context, *client.Client, ...settled.Host) error) {
 	c.T.Helper()
-	AwaitAfter(c.T, maxEngagedTime, what, func() (bool, string) {
+	AwaitSeen(c.T, what, func() (bool, string) {
 		err := check(c.T.Context(), c.Client, c.settledHosts()...)
 		return err == nil, fmt.Sprint(err)
 	})

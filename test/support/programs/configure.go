@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // LocalAddr returns the loopback address with the given port.
@@ -134,8 +135,21 @@ func Dial(t testing.TB, hosts ...*Process) *client.Client {
 }
 
 // DialWith is like Dial, but uses config instead of the default configuration.
+//
+// A host in the test's process cannot be frozen, so a late response only shows that the machine is busy.
+// If all hosts are of that kind, wait.Limit replaces the timeouts that have their default values.
 func DialWith(t testing.TB, config client.Config, hosts ...*Process) *client.Client {
 	t.Helper()
+	if !slices.ContainsFunc(hosts, func(h *Process) bool { return h.InProcess == nil }) {
+		defaults := client.DefaultConfig()
+		if config.Timeout == defaults.Timeout {
+			config.Timeout = wait.Limit
+		}
+		if config.TryTimeout == defaults.TryTimeout {
+			config.TryTimeout = wait.Limit
+		}
+	}
+
 	config.EndPoints = nil
 	for _, h := range hosts {
 		config.EndPoints = append(config.EndPoints, h.HTTP)
@@ -148,10 +162,14 @@ func DialWith(t testing.TB, config client.Config, hosts ...*Process) *client.Cli
 	return c
 }
 
-// Query runs a statement that must succeed.
+// Query runs a statement that must succeed. If the statement continues in the background, Query waits for
+// its end and returns an empty result.
 func Query(t testing.TB, c *client.Client, statement string) *client.Rows {
 	t.Helper()
 	rows, err := c.Query(context.Background(), statement)
+	if AwaitBackground(t, c, err) {
+		return &client.Rows{}
+	}
 	if err != nil {
 		t.Fatalf("%s: %v", statement, err)
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // Freeze suspends a process and waits until all its threads have stopped. Sending SIGSTOP is not
@@ -16,13 +18,13 @@ func Freeze(p *os.Process) error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", p.Pid))
 		if err != nil || !slices.ContainsFunc(threads, isRunning) {
 			return err
 		}
 	}
-	return fmt.Errorf("process %d has not stopped after %v", p.Pid, waitTimeout)
+	return fmt.Errorf("process %d has not stopped after %v", p.Pid, wait.Limit)
 }
 
 // isRunning reports whether the thread with the given stat file has neither stopped nor exited.

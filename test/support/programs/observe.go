@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 )
@@ -31,19 +30,10 @@ func AwaitInSync(t testing.TB, c *client.Client) {
 	})
 }
 
-// AwaitIdle waits until no cluster change is in progress. A host that is not the master learns of a
-// change from the response to its next report, so SHOW TRANSACTIONS must stay empty for longer than
-// that takes.
+// AwaitIdle waits until no cluster change is in progress.
 func AwaitIdle(t testing.TB, c *client.Client) {
 	t.Helper()
-	busy := time.Now()
-	Await(t, "no change is in progress", func() bool {
-		rows, err := c.Query(context.Background(), "SHOW TRANSACTIONS")
-		if err != nil || len(rows.Data) > 0 {
-			busy = time.Now()
-		}
-		return time.Since(busy) > 1500*time.Millisecond
-	})
+	awaitUnlisted(t, c, "SHOW TRANSACTIONS", func(*client.Rows, int) bool { return true })
 }
 
 // DnodeStatus returns the status and the offline reason of a dnode from SHOW DNODES.

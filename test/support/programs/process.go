@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // A Process is one program in a test, with its own directory and ports. It is killed when the test
@@ -148,7 +149,7 @@ func Run(t testing.TB, input, name string, args ...string) (code int, out string
 // words in its output.
 func (p *Process) ExpectStartFailure(what string, words ...string) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Limit)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, filepath.Join(p.BinDir, p.Name), p.Args...).CombinedOutput()
 	var exit *exec.ExitError
@@ -193,33 +194,22 @@ func (p *Process) Output() string {
 // SnapshotNeeded is the message that a master logs when it discards WAL entries that a replica lacks.
 const SnapshotNeeded = "WAL retained for a replica was truncated"
 
-// waitTimeout is generous, because test machines are often busy.
-const waitTimeout = 30 * time.Second
-
-// Await polls until cond returns true, and fails the test after waitTimeout.
+// Await polls until cond returns true, and fails the test after wait.Limit.
 func Await(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	AwaitSeen(t, what, func() (bool, string) { return cond(), "" })
+	wait.Until(t, what, cond)
 }
 
 // AwaitSeen is like Await, but its failure message includes the last text that cond returned.
 func AwaitSeen(t testing.TB, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
-	AwaitAfter(t, 0, what, cond)
+	wait.UntilSeen(t, what, cond)
 }
 
 // AwaitAfter is AwaitSeen for something that the product may delay on purpose, by up to delay.
 func AwaitAfter(t testing.TB, delay time.Duration, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
-	last := ""
-	for end := time.Now().Add(delay + waitTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		ok, seen := cond()
-		if ok {
-			return
-		}
-		last = seen
-	}
-	t.Fatalf("%s: not within %v: %s", what, delay+waitTimeout, last)
+	wait.Within(t, delay+wait.Limit, what, cond)
 }
 
 // SetClock makes the next start of p see a wall clock that is off by offset. See CopyWithClock.

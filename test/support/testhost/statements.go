@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // This file sends statements and HTTP requests to a Cluster. A failure ends the test.
@@ -64,12 +65,16 @@ func (c *Cluster) Request(method, path, body string) (status int, response strin
 }
 
 // Write stores lines of InfluxDB's line protocol, whose timestamps are in milliseconds.
+// Like a collector, it resends them after status 503.
 func (c *Cluster) Write(database string, lines ...string) {
 	c.T.Helper()
-	status, response := c.Request(http.MethodPost, "/write?precision=ms&db="+database, strings.Join(lines, "\n"))
-	if status != http.StatusNoContent {
-		c.T.Fatalf("write %q: status %d: %s", lines, status, response)
-	}
+	wait.UntilSeen(c.T, "the lines are stored", func() (bool, string) {
+		status, response := c.Request(http.MethodPost, "/write?precision=ms&db="+database, strings.Join(lines, "\n"))
+		if status != http.StatusNoContent && status != http.StatusServiceUnavailable {
+			c.T.Fatalf("write %q: status %d: %s", lines, status, response)
+		}
+		return status == http.StatusNoContent, response
+	})
 }
 
 // Metrics returns the metrics of h.
@@ -101,7 +106,7 @@ func Do(t testing.TB, r *http.Request) (status int, response string) {
 // CheckRejected checks that a statement fails with code, and with a message that contains words.
 func CheckRejected(t testing.TB, c *client.Client, statement string, code int, words string) {
 	t.Helper()
-	_, err := c.Query(t.Context(), statement)
+	err := programs.Rejection(t, c, statement)
 	refusal, ok := errors.AsType[*client.Error](err)
 	if !ok || refusal.Code != code || !strings.Contains(err.Error(), words) {
 		t.Errorf("%s: got %v, want 0x%04X and %q", statement, err, code, words)

@@ -26,7 +26,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -37,6 +36,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // walSegmentBytes is small, because a host fills its WAL files with zeros when it starts.
@@ -114,7 +114,7 @@ func (c *Cluster) adopt(h *programs.Process) {
 		return node.Run(ctx, node.Config{
 			Config: config, Secrets: secrets, ConfigDir: h.Dir, Ready: func() {}, Built: services.Store,
 			BackupSocket:    filepath.Join(h.Dir, "backup.sock"), // without one, a schedule would run the test binary as tnode
-			ShutdownTimeout: 2 * time.Minute,                     // no exit frees the ports and files of a host that gives up
+			ShutdownTimeout: wait.Limit,                          // no exit frees the ports and files of a host that gives up
 			WALSegmentBytes: walSegmentBytes,
 		}, slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: config.LogLevel()})))
 	}

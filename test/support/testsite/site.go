@@ -117,7 +117,7 @@ func (s *Site) StopPipe(t *testing.T) {
 // CheckRejected runs a statement that must fail with an error that contains all of words.
 func (s *Site) CheckRejected(t *testing.T, statement string, words ...string) {
 	t.Helper()
-	_, err := s.Client.Query(t.Context(), statement)
+	err := programs.Rejection(t, s.Client, statement)
 	for _, w := range words {
 		if err == nil || !strings.Contains(err.Error(), w) {
 			t.Fatalf("%s: got %v, want an error with %q", statement, err, w)

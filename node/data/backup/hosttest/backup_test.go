@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -46,7 +47,7 @@ func TestStalledBackupDoesNotBlockClose(t *testing.T) {
 	}()
 	select {
 	case <-closed:
-	case <-time.After(time.Minute):
+	case <-time.After(wait.Limit):
 		t.Error("Close is blocked by a client that does not read")
 		_ = from.Close() // otherwise the test's cleanup would block too
 		<-closed

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 func TestMergesTakeTurnsAndCanBeKilled(t *testing.T) {
@@ -35,7 +36,7 @@ func TestMergesTakeTurnsAndCanBeKilled(t *testing.T) {
 			}
 		})
 	}
-	deadline := time.Now().Add(20 * time.Second)
+	deadline := time.Now().Add(wait.Limit)
 	for len(l.mustRun(t, "SHOW QUERIES")) < merges || reads.Load() == 0 {
 		if time.Now().After(deadline) {
 			t.Fatalf("SHOW QUERIES does not list the merges, which read %d pages", reads.Load())
