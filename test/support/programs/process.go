@@ -38,7 +38,9 @@ type Process struct {
 	// InProcess, if not nil, replaces the program: Start calls it in a goroutine, and Stop ends ctx.
 	// Signals do not reach it. Package testhost sets it.
 	InProcess func(ctx context.Context, out io.Writer) error
-	cancel    func() // ends InProcess and waits for it; nil if it is not running
+	// BeforeStop, if not nil, inspects what InProcess runs, before Stop ends it. An error fails the test.
+	BeforeStop func() error
+	cancel     func() // ends InProcess and waits for it; nil if it is not running
 }
 
 func newProcess(t testing.TB, name string, port, http int) *Process {
@@ -111,6 +113,11 @@ func (p *Process) StopWith(s syscall.Signal) int {
 func (p *Process) Stop() {
 	p.t.Helper()
 	if p.InProcess != nil {
+		if p.BeforeStop != nil {
+			if err := p.BeforeStop(); err != nil {
+				p.t.Errorf("%s at %s: %v", p.Name, p.Peer, err)
+			}
+		}
 		p.cancel()
 		p.cancel = nil
 		return

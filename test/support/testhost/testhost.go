@@ -7,6 +7,8 @@
 // If that package also has internal tests, put the tests on a host in its subdirectory hosttest.
 // Otherwise the go command compiles the package's importers again, which takes 10 to 50 CPU seconds.
 //
+// When a host is stopped, or its test ends, the invariants of its stores and catalogs are checked.
+//
 // A host can be stopped and started, but not killed or frozen. For crashes, signals and the command
 // line, use package programs. All hosts of a test binary share its heap, clock and environment.
 package testhost
@@ -102,22 +104,40 @@ func (c *Cluster) Services(i int) *node.Services { return c.services[i].Load() }
 func (c *Cluster) adopt(h *programs.Process) {
 	services := new(atomic.Pointer[node.Services])
 	c.services = append(c.services, services)
-	h.InProcess = func(ctx context.Context, out io.Writer) error {
-		config, err := readConfig(h.Conf)
-		if err != nil {
-			return err
-		}
-		secrets, err := keyfile.ReadSecrets(config)
-		if err != nil {
-			return err
-		}
-		return node.Run(ctx, node.Config{
-			Config: config, Secrets: secrets, ConfigDir: h.Dir, Ready: func() {}, Built: services.Store,
-			BackupSocket:    filepath.Join(h.Dir, "backup.sock"), // without one, a schedule would run the test binary as tnode
-			ShutdownTimeout: wait.Limit,                          // no exit frees the ports and files of a host that gives up
-			WALSegmentBytes: walSegmentBytes,
-		}, slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: config.LogLevel()})))
+	h.InProcess = func(ctx context.Context, out io.Writer) error { return runHost(ctx, h, out, services.Store) }
+	h.BeforeStop = func() error { return checkInvariants(services.Load()) }
+}
+
+// runHost runs a data host until ctx ends. It passes the host's services to built.
+func runHost(ctx context.Context, h *programs.Process, out io.Writer, built func(*node.Services)) error {
+	config, err := readConfig(h.Conf)
+	if err != nil {
+		return err
 	}
+	secrets, err := keyfile.ReadSecrets(config)
+	if err != nil {
+		return err
+	}
+	return node.Run(ctx, node.Config{
+		Config: config, Secrets: secrets, ConfigDir: h.Dir, Ready: func() {}, Built: built,
+		BackupSocket:    filepath.Join(h.Dir, "backup.sock"), // without one, a schedule would run the test binary as tnode
+		ShutdownTimeout: wait.Limit,                          // no exit frees the ports and files of a host that gives up
+		WALSegmentBytes: walSegmentBytes,
+	}, slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: config.LogLevel()})))
+}
+
+// checkInvariants checks the store and the catalog of each replica that a host has open. s is nil if the
+// host has not got that far.
+func checkInvariants(s *node.Services) error {
+	if s == nil {
+		return nil
+	}
+	for _, v := range s.Cluster.Vnodes() {
+		if err := v.CheckInvariants(); err != nil {
+			return fmt.Errorf("vgroup %d violates an invariant: %w", v.Group(), err)
+		}
+	}
+	return nil
 }
 
 func readConfig(path string) (conf.Config, error) {
