@@ -55,7 +55,7 @@ func heldBytes(ctx context.Context, view *apply.LiveView, key catalog.DeletionKe
 		}
 		for _, e := range own[b.Series] {
 			if e.UpTo.HLCTime >= b.MinHLCTime {
-				bytes += b.DiskBytesIn(store.Span(e.Range))
+				bytes += b.DiskBytesIn(e.Range)
 			}
 		}
 	})

@@ -64,7 +64,7 @@ type StoredRow struct {
 func (v *Vnode) FirstStored(ctx context.Context, t *catalog.Table, span block.Range) (first *StoredRow, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		in := scan.Snapshot{Tables: []*catalog.Table{t}, Schema: t.Schema(), Span: span}
-		in.View = view.OpenSeries(catalog.SeriesOf(view.Records(), in.Tables), store.Span(span))
+		in.View = view.OpenSeries(catalog.SeriesOf(view.Records(), in.Tables), span)
 		defer in.View.Close()
 		rows, _, err := in.FirstBatch(ctx)
 		if err != nil || rows.Len() == 0 {

@@ -59,7 +59,7 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	a.markDeleted(t, more)
 	for _, e := range more {
 		a.changeRowsOf(t.ID, e.Range)
-		s.MarkGarbage(store.Span(e.Range))
+		s.MarkGarbage(e.Range)
 	}
 }
 

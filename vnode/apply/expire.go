@@ -130,7 +130,7 @@ func (v *LiveView) openShipped(ids []catalog.ObjectID, shipped id.Index) (tables
 			tables = append(tables, t)
 		}
 	}
-	stored = store.Span(v.Applied().StoredRange())
+	stored = v.Applied().StoredRange()
 	return tables, stored, v.store.View(catalog.SeriesOf(v.store.Records(), tables), stored)
 }
 

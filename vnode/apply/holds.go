@@ -215,7 +215,7 @@ func (a *applier) renewTombstones(series store.Series, span block.Range) {
 	list := catalog.RangeTombstonesOf(s.Records(), series)
 	a.setIndexes(list.Overlapping(span.From, span.To-1))
 	s.Set(catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(series)), list.Append(nil))
-	s.MarkGarbage(store.Span(span))
+	s.MarkGarbage(span)
 }
 
 func (a *applier) setIndexes(list catalog.RangeTombstones) {

@@ -43,7 +43,7 @@ func (c Changed) Union(o Changed) Changed {
 func (c Changed) append(dst []byte) []byte { return unpack.AppendBool(c.Rows.Append(dst), c.Tags) }
 
 func decodeChanged(d *unpack.Reader) Changed {
-	return Changed{Rows: block.DecodeRanges(d, op.MaxRollupRanges), Tags: d.Byte() != 0}
+	return Changed{Rows: store.DecodeSpans(d, op.MaxRollupRanges), Tags: d.Byte() != 0}
 }
 
 // RollupState is the state of one rollup in a vgroup of its source.

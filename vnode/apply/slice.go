@@ -48,7 +48,7 @@ func (v *LiveView) SliceEnd(first catalog.ObjectID, n int) catalog.ObjectID {
 // Only days in row files are counted, but the shares of a round leave no gap.
 func (v *LiveView) RotationShare(ctx context.Context, end int64) (share block.Range, runs int, _ error) {
 	visible := v.cfg.VisibleRange(v.Applied(), block.Range{})
-	view := v.OpenSeries([]store.Series{}, store.Span(visible))
+	view := v.OpenSeries([]store.Series{}, visible)
 	defer view.Close()
 	spans, err := view.FileSpans(ctx)
 	if err != nil {
@@ -85,7 +85,7 @@ func (v *LiveView) openSliceLocked(q op.Slice, pos catalog.ObjectID) *scan.Slice
 			s.Tables = append(s.Tables, catalog.WithCurrentSchema(t.Clone()))
 		}
 	}
-	s.View = v.store.View(catalog.SeriesOf(v.store.Records(), tables), store.Span(visible))
+	s.View = v.store.View(catalog.SeriesOf(v.store.Records(), tables), visible)
 	return s
 }
 

@@ -125,7 +125,7 @@ func (v *LiveView) OpenQuery(q *scan.Query) (*scan.Snapshot, error) {
 		r = v.resolve(q)
 	}
 	r.Span, r.MaxBlockSpan = v.cfg.VisibleRange(v.Applied(), q.Range), v.cfg.Window(v.Applied())
-	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), q.Tables), store.Span(r.Span))
+	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), q.Tables), r.Span)
 	v.store.Unlock()
 	if err := r.SelectColumns(q.Name, q.SchemaHash, q.Columns); err != nil {
 		r.View.Close()
@@ -175,7 +175,7 @@ func (v *LiveView) ObjectsFrom(first catalog.ObjectID) iter.Seq[catalog.ObjectID
 
 func (v *LiveView) openStoredLocked(t *catalog.Table, span block.Range) *scan.Snapshot {
 	r := &scan.Snapshot{Tables: []*catalog.Table{t}, Schema: t.Schema(), Span: v.cfg.VisibleRange(v.Applied(), span)}
-	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
+	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), r.Span)
 	return r
 }
 
@@ -229,6 +229,6 @@ func (v *LiveView) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, sp
 		p.IDs = append(p.IDs, of)
 	}
 	p.Span = v.cfg.VisibleRange(v.Applied(), span)
-	p.Tables, p.Rows = v.openTablesLocked(p.IDs, store.Span(p.Span))
+	p.Tables, p.Rows = v.openTablesLocked(p.IDs, p.Span)
 	return p
 }

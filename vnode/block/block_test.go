@@ -140,7 +140,7 @@ func TestDecodeRange(t *testing.T) {
 			hi := lo + 1 + rng.IntN(n-lo)
 			want := sql.NewRows(testrows.AllColumns[j:j+1], 0)
 			want.Append(&sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
-			got, err := decodeRange(src, j, Range{rows.Timestamps[lo], rows.Timestamps[hi-1] + 1})
+			got, err := decodeRange(src, j, Range{From: rows.Timestamps[lo], To: rows.Timestamps[hi-1] + 1})
 			if err == nil {
 				err = sameRows(got, want)
 			}
@@ -247,7 +247,7 @@ func FuzzBlock(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, src []byte) {
 		h, _ := ParseHeader(src)
 		for j := range testrows.AllColumns {
-			_, _ = decodeRange(src, j, Range{h.First/2 + h.Last/2, h.Last}) // must not panic
+			_, _ = decodeRange(src, j, Range{From: h.First/2 + h.Last/2, To: h.Last}) // must not panic
 		}
 		got, _, err := decodeAll(src, testrows.AllColumns)
 		if err != nil {

@@ -104,7 +104,7 @@ func checkCompactRoundTrip(t *testing.T, rows *sql.Rows, versions *RowVersions, 
 	for j := range rows.Columns {
 		want := sql.NewRows(testrows.AllColumns[j:j+1], 0)
 		want.Append(&sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
-		got, err := decodeRange(src, j, Range{rows.Timestamps[lo], rows.Timestamps[hi-1] + 1})
+		got, err := decodeRange(src, j, Range{From: rows.Timestamps[lo], To: rows.Timestamps[hi-1] + 1})
 		if err == nil {
 			err = sameRows(got, want)
 		}

@@ -2,22 +2,18 @@ package block
 
 import (
 	"encoding/binary"
-	"math"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file has two small values that describe a sequence of rows: its time range and its checksum.
 // Package scan computes the checksum.
 
-// Range is the half-open interval of timestamps [From, To). The zero Range covers all time.
-type Range struct{ From, To int64 }
+// Range is the half-open interval of timestamps [From, To). Where it is optional, the zero Range stands for all time.
+type Range = store.Span
 
-// OrAllTime returns r, with the zero Range replaced by explicit bounds.
-func (r Range) OrAllTime() Range {
-	if r == (Range{}) {
-		return Range{From: math.MinInt64, To: math.MaxInt64}
-	}
-	return r
-}
+// Ranges is a set of timestamps.
+type Ranges = store.Spans
 
 // RowSum is a row count with the checksum of those rows.
 type RowSum struct{ Rows, Sum uint64 }

@@ -46,8 +46,8 @@ func TestRangeTombstones(t *testing.T) {
 			t.Fatalf("%v covers %v: %t, and lacks it: %t", list, e, near.FullyCover(b), list.Lacks(e, 0))
 		}
 		var got, want block.Ranges
-		for _, left := range list.AppendUncovered(nil, store.DamagedRange{Span: store.Span(e.Range), HLCTime: written}) {
-			got = got.Add(block.Range(left.Span))
+		for _, left := range list.AppendUncovered(nil, store.DamagedRange{Span: e.Range, HLCTime: written}) {
+			got = got.Add(left.Span)
 			if left.From >= left.To {
 				t.Fatalf("%v leaves an empty part of %v", list, e)
 			}

@@ -7,6 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file encodes the statements of rollups: KindRollup for the vgroups of a source, and KindFence for
@@ -83,7 +84,7 @@ func DecodeRollupStep(d *unpack.Reader) (s RollupStep) {
 	s.Action = RollupAction(d.Byte())
 	s.RollupSource = DecodeRollupSource(d)
 	s.Pass = id.Index(d.Uvarint())
-	s.Rest = block.DecodeRanges(d, MaxRollupRanges)
+	s.Rest = store.DecodeSpans(d, MaxRollupRanges)
 	if s.Action < RollupRegister || s.Action > RollupFinish {
 		d.Invalid("unknown action of a rollup")
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // MaxSliceRanges limits Slice.Only.
@@ -40,7 +41,7 @@ func DecodeSlice(d *unpack.Reader) Slice {
 		MaxValues: d.Uvarint(),
 	}
 	if len(d.Rest()) > 0 {
-		s.Only = block.DecodeRanges(d, MaxSliceRanges)
+		s.Only = store.DecodeSpans(d, MaxSliceRanges)
 	}
 	return s
 }

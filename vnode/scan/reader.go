@@ -203,7 +203,7 @@ func (r *Reader) start(span block.Range) (err error) {
 	r.span, r.merged = span, false
 	for i := range r.iterators {
 		it := &r.iterators[i]
-		it.source.Begin(it.series, store.Span(span))
+		it.source.Begin(it.series, span)
 		if it.next, err = it.source.Next(); err != nil {
 			return err
 		}
@@ -227,7 +227,7 @@ func (r *Reader) releaseAll() {
 // latest is store.Reader.Latest over all series of the current table.
 func (r *Reader) latest(span block.Range) (latest store.Extent, ok bool, err error) {
 	for _, it := range r.iterators {
-		b, found, err := it.source.Latest(it.series, store.Span(span))
+		b, found, err := it.source.Latest(it.series, span)
 		if err != nil {
 			return latest, false, err
 		}

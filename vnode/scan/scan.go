@@ -146,7 +146,7 @@ func (s *Scanner) skipFirstRows() error {
 	}
 	from := s.remaining.To
 	for _, it := range s.reader.iterators {
-		start, err := it.source.ValuesStart(it.series, store.Span(s.remaining), s.needs)
+		start, err := it.source.ValuesStart(it.series, s.remaining, s.needs)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (s *Scanner) skipFirstRows() error {
 func (s *Scanner) skipLastRows() error {
 	to := s.remaining.From
 	for _, it := range s.reader.iterators {
-		end, err := it.source.ValuesEnd(it.series, store.Span(s.remaining), s.needs)
+		end, err := it.source.ValuesEnd(it.series, s.remaining, s.needs)
 		if err != nil {
 			return err
 		}
@@ -181,7 +181,7 @@ func (s *Scanner) read(ctx context.Context, span block.Range, take func(RowRun) 
 			if err := s.reader.view.MergeHead(it.series, s.packTail); err != nil {
 				return err
 			}
-			if err := s.reader.view.CompactTail(it.series, store.Span(span), s.packTail); err != nil {
+			if err := s.reader.view.CompactTail(it.series, span, s.packTail); err != nil {
 				return err
 			}
 		}

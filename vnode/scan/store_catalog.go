@@ -97,7 +97,7 @@ func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err e
 	}
 	for _, e := range s.tombstones.Overlapping(b.First, b.Last) {
 		if e.Index > after && e.UpTo.HLCTime >= b.MinHLCTime {
-			bytes += b.BytesIn(store.Span(e.Range))
+			bytes += b.BytesIn(e.Range)
 		}
 	}
 	return bytes, nil

@@ -34,7 +34,7 @@ func (s *Store) AddRows(rows []SeriesRow, hlcTime hlc.Timestamp, origin id.Clust
 		for i := range chunk {
 			r := &chunk[i]
 			b.Series, b.First, b.Last, b.Size, b.Data = r.Series, r.Time, r.Time, len(r.Data), r.Data
-			s.pending.written = s.pending.written.add(Span{r.Time, r.Time + 1})
+			s.pending.written = cover(s.pending.written, Span{r.Time, r.Time + 1})
 			if err := s.addTo(series[i], &b, pack); err != nil {
 				return err
 			}

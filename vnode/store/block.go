@@ -2,7 +2,6 @@ package store
 
 import (
 	"encoding/binary"
-	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -15,15 +14,6 @@ import (
 
 // A Series identifies the rows written to one table. Zero is not a valid series.
 type Series uint64
-
-// A Span is the half-open timestamp range [From, To).
-type Span struct{ From, To int64 }
-
-// AllTime is the span that covers all time.
-var AllTime = Span{From: math.MinInt64, To: math.MaxInt64}
-
-// overlaps reports whether s overlaps the closed range [first, last].
-func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
 
 // A Block is a group of rows of one series. The fields from Series to MinHLCTime are its index entry,
 // which lets a reader select blocks without loading their Data.

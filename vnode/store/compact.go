@@ -208,7 +208,7 @@ func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 func (g *garbageScan) run(files []*file, catalog Catalog, saved *generation, lowSpace bool, t *fileio.Throttle) error {
 	touched := saved.garbage.after(g.index)
 	if lowSpace && !g.lowSpace {
-		touched = spanSet{AllTime}
+		touched = Spans{AllTime}
 	}
 
 	found, began := map[*file]int64{}, time.Now()
@@ -223,7 +223,7 @@ func (g *garbageScan) run(files []*file, catalog Catalog, saved *generation, low
 		if f.last-2*windowWidth < oldest && !lowSpace {
 			expired.To = math.MinInt64
 		}
-		if !touched.overlaps(f.first, f.last) && !expired.overlaps(f.first, f.last) {
+		if !touched.Overlaps(Span{f.first, f.last + 1}) && !expired.overlaps(f.first, f.last) {
 			found[f] = g.garbage[f]
 			continue
 		}

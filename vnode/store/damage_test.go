@@ -8,20 +8,20 @@ import (
 	"testing"
 )
 
-// A spanSet and merged damaged ranges cover exactly the timestamps that were added, with the fewest spans.
+// Spans and merged damaged ranges cover exactly the timestamps that were added, with the fewest spans.
 func TestMergedSpans(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 500 {
-		var set spanSet
+		var set Spans
 		var ranges []DamagedRange
 		var added uint
 		for range maxSpans {
 			from := rng.Int64N(30)
 			span := Span{from, from + 1 + rng.Int64N(2)}
-			set, added = set.add(span), added|(1<<span.To-1<<span.From)
+			set, added = cover(set, span), added|(1<<span.To-1<<span.From)
 			ranges = append(ranges, DamagedRange{Series: 2, Span: span}, DamagedRange{Series: Series(1 + 2*rng.IntN(2)), Span: span})
 		}
-		var want, merged spanSet
+		var want, merged Spans
 		for from := range int64(32) {
 			if added>>from&1 == 1 && added<<1>>from&1 == 0 {
 				want = append(want, Span{from, from + int64(bits.TrailingZeros(^(added >> from)))})
@@ -57,7 +57,7 @@ func TestLostRegionAffectsOnlyItsRows(t *testing.T) {
 	}
 
 	// A snapshot passes on the parts that entries after its base may have written.
-	v.rowTimes = rowTimes{{3, spanSet{{0, 5}, {6, 9}}}}
+	v.rowTimes = rowTimes{{3, Spans{{0, 5}, {6, 9}}}}
 	want := []DamagedRange{{2, Span{6, 7}, 9}, {3, Span{6, 7}, 9}}
 	for selected, want := range map[selection][]DamagedRange{{after: 2, oldest: 9}: want, {after: 2, oldest: 10}: nil, {after: 2, loadedAt: 2}: nil} {
 		if got := v.missedDamage(selected); !slices.Equal(got, want) {

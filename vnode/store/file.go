@@ -51,7 +51,7 @@ type file struct {
 	path         string
 	refs         atomic.Int32                 // references from the manifest and views; removed at zero
 	usage        atomic.Pointer[Usage[Owner]] // nil until measured
-	spans        atomic.Pointer[spanSet]      // of its blocks, if windows are mixed; nil until first needed
+	spans        atomic.Pointer[Spans]        // of its blocks, if windows are mixed; nil until first needed
 	overlapBytes atomic.Int64                 // of its blocks that readers have merged with those of other files (overlap.go)
 	health                                    // the damage that readers have found in it
 }

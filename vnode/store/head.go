@@ -71,7 +71,7 @@ var ErrKeepTail = errors.New("tail is not packed")
 // Add stores a copy of b. times has its timestamps, or is nil. Periodically Add calls pack to combine
 // the short blocks of the series. The caller holds the lock.
 func (s *Store) Add(b *Block, times []int64, pack Packer) error {
-	s.pending.written = s.pending.written.addBlock(b, times)
+	s.pending.written = coverBlock(s.pending.written, b, times)
 	return s.addTo(s.headSeries(b.Series), b, pack)
 }
 

@@ -40,9 +40,9 @@ func TestBackdatings(t *testing.T) {
 func TestIncrementalFormatsGolden(t *testing.T) {
 	m := manifest{
 		index: 9, records: recordFiles{base: 2, deltas: []uint64{3}}, files: []fileInfo{{number: 1, size: 99, first: -1}},
-		backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, spanSet{{-1, 0}, {7, 9}}}, {9, spanSet{{1 << 40, 1 << 41}}}},
+		backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, Spans{{-1, 0}, {7, 9}}}, {9, Spans{{1 << 40, 1 << 41}}}},
 	}
-	m.garbage = spanSet{{-3, 5}}
+	m.garbage = Spans{{-3, 5}}
 	if got, err := decodeManifest(golden.CheckFormat(t, "manifest4.golden", m.encode())); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("got %+v, %v", got, err)
 	}
@@ -50,7 +50,7 @@ func TestIncrementalFormatsGolden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.backdated, m.rowTimes, m.garbage = backdatings{{9, 0}}, rowTimes{{9, spanSet{AllTime}}}, spanSet{AllTime}
+	m.backdated, m.rowTimes, m.garbage = backdatings{{9, 0}}, rowTimes{{9, Spans{AllTime}}}, Spans{AllTime}
 	if got, err := decodeManifest(third); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("version 3: got %+v, %v", got, err)
 	}
@@ -63,13 +63,13 @@ func TestRowTimesCoverAllWrites(t *testing.T) {
 	var list rowTimes
 	flushes := make([][]Span, 3*maxPeriods)
 	for i := range flushes {
-		var set spanSet
+		var set Spans
 		for range rng.IntN(maxSpans) {
 			times := []int64{int64(100*i) - rng.Int64N(1<<rng.IntN(14))}
 			for n := range rng.IntN(4) {
 				times = append(times, times[n]+1+rng.Int64N(1<<rng.IntN(10)))
 			}
-			set = set.addBlock(&Block{First: times[0], Last: slices.Max(times)}, times)
+			set = coverBlock(set, &Block{First: times[0], Last: slices.Max(times)}, times)
 			for _, ts := range times {
 				flushes[i] = append(flushes[i], Span{ts, ts + 1})
 			}

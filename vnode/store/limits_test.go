@@ -55,7 +55,7 @@ func TestThresholds(t *testing.T) {
 		},
 		"block newer than a base": func(less int64) bool { return selection{oldest: 5}.hasBlock(&Block{HLCTime: hlc.Timestamp(5 - less)}) },
 		"backdated after a base":  func(less int64) bool { return backdatings{{id.Index(6 - less), 1}}.oldestAfter(5, 9) == 1 },
-		"written after a base":    func(less int64) bool { return rowTimes{{id.Index(6 - less), spanSet{AllTime}}}.after(5) != nil },
+		"written after a base":    func(less int64) bool { return rowTimes{{id.Index(6 - less), Spans{AllTime}}}.after(5) != nil },
 	} {
 		if holds(1) || !holds(0) {
 			t.Errorf("%s: %t before the threshold and %t at it", name, holds(1), holds(0))
