@@ -309,7 +309,7 @@ func (s *Service) leaderFailures(ctx context.Context) map[string]string {
 	defer cancel()
 	failures, err := methodFailures.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
 	if err != nil {
-		s.Log.Debug("asking the master about alarms on values failed", "err", err) // NO_MASTER reports it
+		s.Log.Debug("asking the master about alarms on values failed", "err", err) // the list then shows every alarm as waiting
 	}
 	return failures
 }
