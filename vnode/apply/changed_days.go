@@ -10,20 +10,37 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 )
 
-// This file keeps catalog.DayVersions. Statements collect the days that they change, and the end of their
-// entry stores the new versions.
+// This file keeps catalog.DayVersions: for each UTC day of timestamps, the log entry that last changed its
+// rows. Statements collect the days that they change in changedDays, and the end of their entry stores the
+// new versions. An incremental backup then reads only the days whose version has changed.
+//
+// A write names its days. A DELETE, DROP or ALTER does not, and finding the days of a table's rows would
+// need I/O, which Apply must not do. But each row of a table was written after the table was created, so it lies in a
+// day that has changed since. The statement changes all those days within its range. For example:
+//
+//	entry  statement                                   1 May  2 May  3 May  4 May
+//	10     INSERT INTO a, for 1, 2 and 3 May             10     10     10      -
+//	20     CREATE TABLE b                                10     10     10      -
+//	30     INSERT INTO b, for 2 May                      10     30     10      -
+//	40     INSERT INTO a, for 4 May                      10     30     10     40
+//	50     DELETE FROM b, for 1 to 3 May                 10     50     10     40
+//	60     DROP TABLE b                                  10     60     10     60
+//
+// Entry 60 changes 4 May, although b has no row there. That costs the next backup a day's reading, and
+// loses nothing.
 //
 // Invariant: a statement that changes the visible rows of a day, or the definition of a table that has such
 // rows, calls one of the change methods. Only the extension of a super table is exempt.
 
 // changedDays is what the current entry has changed.
 type changedDays struct {
-	days   block.Ranges
-	latest block.Range // a part of days; nearly all rows of a collector lie in it
+	days   block.Ranges // the days that have certainly changed, such as those of written rows
+	latest block.Range  // the part of days that was added last; nearly all rows of a collector lie in it
 
-	// Rows that were written earlier have changed within these days, in this object or in younger ones.
-	within block.Ranges
-	object catalog.ObjectID
+	// The statements that change existing rows give only these bounds, which saveChangedDays turns into days.
+	// For entry 50 above, within is 1 to 3 May, and object is b.
+	within block.Ranges     // the days of their time ranges
+	object catalog.ObjectID // the oldest of their tables and super tables; zero if there is no such statement
 }
 
 // maxFutureDays bounds the number of versions. The days that are further ahead share one, and KEEP
@@ -73,16 +90,16 @@ func (a *applier) changeRowsOf(of catalog.ObjectID, span block.Range) {
 // changeObject records a change of all rows of a table or super table.
 func (a *applier) changeObject(of catalog.ObjectID) { a.changeRowsOf(of, allTime) }
 
-// saveChangedDays ends the entry at index.
+// saveChangedDays makes the entry at index the version of the days that it has changed.
 func (a *applier) saveChangedDays(index id.Index) {
 	s, changed := a.state.store, a.changed
 	a.changed = changedDays{days: changed.days[:0]}
 	switch tracked := catalog.HasDayVersions(s.Records()); {
 	case !tracked && !a.header.TracksDays:
 		return
-	case !tracked:
+	case !tracked: // the first versions: any day may have changed before
 		changed.days = block.Ranges{allTime}
-	case changed.object != 0: // its rows lie in days that have changed since it was created
+	case changed.object != 0: // an object's ID is the position in the log at which it was created
 		versions, _ := catalog.ReadDayVersions(s.Records()) // Load has checked all records
 		beforeCreation := dedup.Position(changed.object).Index() - 1
 		changed.days = changed.days.Union(versions.ChangedAfter(beforeCreation).Intersection(changed.within))
