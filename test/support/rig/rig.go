@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/settled"
@@ -177,8 +178,8 @@ func (r *Rig) LogDir(name string) string {
 // Each host has its own directory, because its certificates are stored there too.
 func (r *Rig) ConfigFile(name string) string { return filepath.Join(r.dir, name+".etc", "tnode.cfg") }
 
-// Up starts the arbitrator and hosts A and B, forms a cluster, and waits until both hosts have a
-// replica of the metadata.
+// Up starts the arbitrator and hosts A and B, forms a cluster, and waits until it is settled;
+// see settled.Check.
 func (r *Rig) Up(ctx context.Context) error {
 	if r.tdengine {
 		return r.upTDengine(ctx)
@@ -194,14 +195,26 @@ func (r *Rig) Up(ctx context.Context) error {
 	if err := r.Admit(ctx, A, B); err != nil {
 		return err
 	}
-	for !r.secondHostIsVoter() {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			return fmt.Errorf("wait until the metadata is on both hosts: %w", ctx.Err())
+	return r.awaitSettled(ctx)
+}
+
+// awaitSettled waits until the cluster of A and B has finished its background work.
+func (r *Rig) awaitSettled(ctx context.Context) error {
+	c, err := r.Client(A, B)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	for {
+		missing := settled.Check(ctx, c, r.Host(A), r.Host(B))
+		if missing == nil {
+			return nil
+		}
+		if err := loop.Pause(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("wait until the cluster is settled: %w", errors.Join(err, missing))
 		}
 	}
-	return nil
 }
 
 // UpAlone starts the arbitrator and a cluster whose only data host is A.
@@ -239,23 +252,6 @@ func (r *Rig) AdmissionStatement(ctx context.Context, name string) (string, erro
 			return "", fmt.Errorf("wait until %s has a data directory: %w", name, errors.Join(ctx.Err(), err))
 		}
 	}
-}
-
-// secondHostIsVoter reports whether the membership change that adds the second host to the mnode
-// is complete. Until the leader has left the joint configuration, nothing can be committed without
-// the first host.
-func (r *Rig) secondHostIsVoter() bool {
-	log, err := os.ReadFile(r.Log(A))
-	if err != nil {
-		return false
-	}
-	last := ""
-	for line := range strings.Lines(string(log)) {
-		if strings.Contains(line, `msg="members changed" group=1 `) && strings.HasSuffix(line, "\n") {
-			last = line
-		}
-	}
-	return strings.Contains(last, `voters="[1 2 3]" outgoing=[]`)
 }
 
 // Close kills all processes and removes the disks and the network.
