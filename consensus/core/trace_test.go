@@ -167,7 +167,8 @@ var obstacleNames = []string{"no leader", "changing", "only voter", "minority", 
 func (tr *tracer) inject(to, event, fields string) {
 	events := []Event{
 		Attach{}, ChangeMembers{}, Checkpointed{}, ConfirmCopies{}, Create{}, DiskDamaged{}, DiskSpace{}, DiskTight{}, Drop{}, EnrollWitness{},
-		Forget{}, Form{}, HealthCheck{}, Link{}, Placement{}, Propose{}, Read{}, Received{}, Retain{}, RetainAtMost{}, Transfer{}, Withdraw{},
+		Forget{}, Form{}, HealthCheck{}, Link{}, Placement{}, Propose{}, Read{}, Received{}, Retain{}, RetainAtMost{}, Stopping{},
+		Transfer{}, Withdraw{},
 	}
 	value := reflect.New(reflect.TypeOf(events[slices.IndexFunc(events, func(e Event) bool { return reflect.TypeOf(e).Name() == event })]))
 	if err := literal.Parse(fields, value.Interface()); err != nil {
