@@ -560,3 +560,25 @@ func TestForwardLeavesAFormerLeader(t *testing.T) {
 		}
 	})
 }
+
+// Expiry, repair, quotas and watermarks find the local replicas through Shards.
+func TestShardsYieldsTheRunningReplicas(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, _ := startPair(t)
+		db := createDemo(t, a, 3)
+		groups := func() (list []id.Group) {
+			for g, shard := range a.Shards() {
+				if own, _ := a.Shard(g); shard == nil || shard != own {
+					t.Errorf("group %d: got the shard %v, want %v", g, shard, own)
+				}
+				list = append(list, g)
+			}
+			return list
+		}
+		tc.waitFor("exactly the vgroups are listed, in order", func() bool { return slices.Equal(groups(), db.Groups) })
+
+		for range a.Shards() {
+			break // the runtime panics if the iteration continues
+		}
+	})
+}
