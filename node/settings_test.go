@@ -1,9 +1,11 @@
 package node_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -131,7 +133,9 @@ func TestRefusedHostChangesNothing(t *testing.T) {
 	awaitRefusal := func() {
 		t.Helper()
 		await(t, "the host is refused", func() bool {
-			_, err := onThird.Exec(t.Context(), "INSERT INTO d.t VALUES (NOW, 1)")
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // the client retries this refusal until ctx ends
+			defer cancel()
+			_, err := onThird.Exec(ctx, "INSERT INTO d.t VALUES (NOW, 1)")
 			return err != nil && strings.Contains(err.Error(), "cfg parameters inconsistent")
 		})
 	}

@@ -137,7 +137,8 @@ func Dial(t testing.TB, hosts ...*Process) *client.Client {
 // DialWith is like Dial, but uses config instead of the default configuration.
 //
 // A host in the test's process cannot be frozen, so a late response only shows that the machine is busy.
-// If all hosts are of that kind, wait.Limit replaces the timeouts that have their default values.
+// If all hosts are of that kind, wait.Limit replaces the timeouts that have their default values. The client
+// retries a temporary error for that long, so a test that expects one passes a context with a deadline.
 func DialWith(t testing.TB, config client.Config, hosts ...*Process) *client.Client {
 	t.Helper()
 	if !slices.ContainsFunc(hosts, func(h *Process) bool { return h.InProcess == nil }) {
