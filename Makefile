@@ -103,11 +103,11 @@ check: build ## what CI runs; prints the time of each target
 	$(MAKE) -j2 timed-lint timed-sim
 	$(MAKE) -j1 $(addprefix timed-,test-long e2e race-core demo upgrade chaos console doctors life)
 
-check-all: export CHECK_RECORDS := $(CURDIR)/bin/checks
+# A variable such as RUN= would narrow a stage, which would then be recorded as passed.
 check-all: ## check, and all slower tests; installs their tools; resumes on the same clean commit; must pass before a release (root, Debian)
+	$(if $(filter-out TEST_SEED=%,$(MAKEOVERRIDES)),$(error check-all accepts no variable but TEST_SEED))
 	.ci/install all
-	CI=1 $(MAKE) -j1 check check-slow
-	@.ci/stage
+	CI=1 .ci/stage --resume $(CURDIR)/bin/checks $(MAKE) -j1 check check-slow
 
 check-slow: build
 	$(MAKE) -j1 timed-powercut timed-test-packages

@@ -10,14 +10,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
-// stageMakefile has a stage that fails while the file "broken" exists, and one that edits the tree.
+// stageMakefile has a stage that fails while the file "broken" exists, and two that change the tree.
 const stageMakefile = `
 unit:
 	@echo unit has run
 	@[ ! -e broken ]
 edit:
-	@echo edit has run
 	@touch edited
+commit:
+	@git commit -q --allow-empty -m meanwhile
 `
 
 // A stageRepo is a git repository in which .ci/stage keeps records.
@@ -40,7 +41,8 @@ func newStageRepo(t *testing.T) *stageRepo {
 	return r
 }
 
-// expect runs a shell command, in which $stage is the script, and fails the test unless its output contains want.
+// expect runs a shell command, and fails the test unless its output contains want. In the command,
+// $stage is the script, and $resume precedes a command whose stages keep records.
 func (r *stageRepo) expect(command, want string) string {
 	r.t.Helper()
 	script, err := filepath.Abs("../../.ci/stage")
@@ -51,7 +53,7 @@ func (r *stageRepo) expect(command, want string) string {
 	cmd := exec.Command("sh", "-c", command)
 	cmd.Dir = r.dir
 	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "stage=" + script, "CHECK_RECORDS=" + filepath.Join(r.dir, "records"),
+		"PATH=" + os.Getenv("PATH"), "stage=" + script, "resume=" + script + " --resume records",
 		"GIT_AUTHOR_NAME=a", "GIT_COMMITTER_NAME=a", "EMAIL=a@example.com",
 	}
 	output, err := cmd.CombinedOutput()
@@ -62,35 +64,46 @@ func (r *stageRepo) expect(command, want string) string {
 }
 
 func TestStageResumesOnlyOnTheSameCleanCommit(t *testing.T) {
-	const runs, skips = "has run", "in an earlier run"
+	const unit, runs, skips = "$resume $stage unit", "has run", "in an earlier run"
 	r := newStageRepo(t)
-	r.expect("$stage unit", runs)
-	if output := r.expect("$stage unit", skips); strings.Contains(output, runs) {
+	r.expect(unit, runs)
+	if output := r.expect(unit, skips); strings.Contains(output, runs) {
 		t.Errorf("a passed stage ran again: %q", output)
 	}
 
-	r.expect("TEST_SEED=2 $stage unit", runs)
-	r.expect("CHECK_RECORDS= $stage unit", runs)
-	r.expect("touch new; $stage unit", runs)
+	r.expect("TEST_SEED=2 "+unit, runs)
 	r.expect("$stage unit", runs)
-	r.expect("git add new; git commit -qm second; $stage unit", runs)
+	r.expect("touch new; "+unit, "does not count for a release")
+	r.expect(unit, runs)
+	r.expect("git add new; git commit -qm second; "+unit, runs)
 
-	r.expect("$stage edit", runs)
-	r.expect("rm edited; $stage edit", runs)
+	r.expect("rm -rf .git; "+unit, runs)
+	r.expect(unit, runs)
+}
+
+func TestStageFailsIfTheTreeChanges(t *testing.T) {
+	const changed = "the tree has changed"
+	r := newStageRepo(t)
+	r.expect("! $resume $stage edit", changed)
+	r.expect("rm edited; ! $resume $stage edit", changed)
+	r.expect("rm edited; ! $resume $stage commit", changed)
+	r.expect("! $resume sh -c '$stage unit && make commit && $stage unit'", changed)
 }
 
 func TestStageRecordsEveryFailure(t *testing.T) {
+	const unit = "$resume $stage unit"
 	r := newStageRepo(t)
-	r.expect("touch broken; ! $stage unit", "make unit failed")
-	r.expect("! $stage unit", "has run")
-	r.expect("rm broken; $stage unit", "has run")
+	r.expect("touch broken; ! "+unit, "make unit failed")
+	r.expect("! "+unit, "has run")
 
-	report := r.expect("$stage", "must be explained")
+	report := r.expect("rm broken; "+unit, "must be explained")
 	if got := strings.Count(report, "make unit failed"); got != 2 {
 		t.Errorf("got %d failures, want 2:\n%s", got, report)
 	}
 	r.expect("grep -l 'unit has run' records/*/unit.*.log | wc -l", "2")
 
-	r.expect(`git commit -q --allow-empty -m fix; echo "[$($stage)]"`, "[]")
+	if report := r.expect("git commit -q --allow-empty -m fix; "+unit, "has run"); strings.Contains(report, "failed") {
+		t.Errorf("the failures of another commit are listed:\n%s", report)
+	}
 	r.expect("wc -l <records/failures", "2")
 }
