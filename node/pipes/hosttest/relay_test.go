@@ -35,6 +35,7 @@ func TestTriangle(t *testing.T) {
 		b.AwaitCount(t, "plant", 200)
 		settle(t, b)
 		c.Show(t, "SELECT COUNT(*) AS n FROM plant.meters").Want(t, 1, "n=100")
+		b.Show(t, "SHOW PIPES").Want(t, 1, "name=office", "note=forwarding is off: rows from other clusters are not sent, and not counted in diff")
 
 		b.Run(t, docs.Command(t, "guides/sites/replication.md#add-a-third-cluster", "REPAIR PIPE"))
 		converge(t, b, c, "plant", 200)
