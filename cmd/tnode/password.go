@@ -60,6 +60,9 @@ func passwordCommand() *cli.Command {
 				return err
 			}
 			fmt.Fprintf(c.App.Writer, "Password of %s changed on all hosts.\n", name)
+			if name != "root" {
+				fmt.Fprintln(c.App.Writer, "If a pipe copies users to or from another cluster, change it there too.")
+			}
 			return nil
 		},
 	}
