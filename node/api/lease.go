@@ -35,7 +35,7 @@ func RegisterLeases(
 ) {
 	server.Handle(LeasePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s, err := auth.Authenticate(r)
-		if errors.Is(err, ErrOverloaded) {
+		if IsPostponed(err) {
 			writeUnavailable(w, err)
 			return
 		} else if err != nil {

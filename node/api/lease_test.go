@@ -1,6 +1,8 @@
 package api
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -18,4 +20,23 @@ func FuzzLeaseRequest(tf *testing.F) {
 			t.Errorf("accepted %+v", r)
 		}
 	})
+}
+
+// tnode lease run ends its command after a refusal, so a guesser at its address must not cause one.
+func TestThrottledLeaseRequestIsRetried(t *testing.T) {
+	h := newLoginHost()
+	h.guessUntilThrottled(t, "10.0.0.7")
+	server, err := New(DefaultConfig(), discardLog)
+	if err != nil {
+		t.Fatal(err)
+	}
+	RegisterLeases(server, h.Authenticator, nil, nil)
+
+	r := httptest.NewRequestWithContext(contextFrom(t, "10.0.0.7"), http.MethodPost, LeasePath, nil)
+	r.SetBasicAuth("app", "right")
+	w := httptest.NewRecorder()
+	server.ServeHTTP(w, r)
+	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "too many wrong passwords") {
+		t.Errorf("got status %d: %s", w.Code, w.Body)
+	}
 }

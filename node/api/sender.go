@@ -268,10 +268,9 @@ var errTokenFormat = fmt.Errorf("%w: the token must have the form user:password"
 
 // SenderStatus returns the HTTP status for an error that fails a sender's whole request.
 func SenderStatus(err error) int {
-	_, throttled := errors.AsType[*TooManyGuessesError](err) // the password may be correct
 	_, readOnly := errors.AsType[*access.ReadOnlyError](err) // a standby; the sender should try another cluster
 	switch f := Describe(err); {
-	case throttled, readOnly, errors.Is(err, errTransfer):
+	case IsPostponed(err), readOnly, errors.Is(err, errTransfer):
 		return http.StatusServiceUnavailable
 	case f.Status == http.StatusUnauthorized, errors.Is(err, ErrAuthFailed):
 		return http.StatusUnauthorized

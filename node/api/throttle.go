@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -81,6 +82,13 @@ func (e *TooManyGuessesError) Error() string {
 
 // Unwrap returns ErrAuthFailed.
 func (e *TooManyGuessesError) Unwrap() error { return ErrAuthFailed }
+
+// IsPostponed reports whether a login has failed without a check of its password, which may therefore be correct.
+// A program that runs unattended must be told to try again, because it stops or discards data after a refusal.
+func IsPostponed(err error) bool {
+	_, throttled := errors.AsType[*TooManyGuessesError](err)
+	return throttled || errors.Is(err, ErrOverloaded)
+}
 
 // formatAddress formats an address for logs and errors.
 func formatAddress(from netip.Prefix) string {

@@ -102,7 +102,7 @@ func (h *handler) endpoint(run method) http.Handler {
 func (h *handler) admit(r *http.Request, run method) (any, error) {
 	ctx := r.Context()
 	s, err := h.auth.Authenticate(r)
-	if errors.Is(err, api.ErrOverloaded) { // the password may be correct
+	if api.IsPostponed(err) {
 		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
 	if err != nil {

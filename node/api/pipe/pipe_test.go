@@ -151,6 +151,32 @@ func TestFullLoginQueueIsNoRefusal(t *testing.T) {
 	}
 }
 
+// A guesser at a site's address must not stop the pipe, which gives up after repeated refusals.
+func TestThrottledLoginIsNoRefusal(t *testing.T) {
+	s := newSink()
+	server, err := api.New(api.DefaultConfig(), discardLog)
+	if err != nil {
+		t.Fatal(err)
+	}
+	Register(server, api.NewAuthenticator(s, nil, discardLog), s, s, senders.New(senders.Config{View: s.View}), discardLog)
+	httpServer := httptest.NewServer(server)
+	defer httpServer.Close()
+
+	for guess := range 100 {
+		client := pipes.NewClient(meta.PipeSink{URLs: []string{httpServer.URL}, User: "root", Password: fmt.Sprint("guess", guess)})
+		_, err := client.Handshake(t.Context(), replication.HandshakeRequest{})
+		client.Close()
+
+		if f := replication.FailureOf(err); strings.Contains(f.Text, "too many wrong passwords") {
+			if f.Cause != replication.Unavailable || f.Login {
+				t.Errorf("got %+v, want Unavailable", *f)
+			}
+			return
+		}
+	}
+	t.Fatal("the address is not throttled")
+}
+
 func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
