@@ -57,6 +57,7 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	a.trackNewestWrite(t, more.Newest())
 	a.state.changes.recordTombstone(t.ID)
 	a.markDeleted(t, more)
+	a.state.late.revisedAt = a.version.HLCTime
 	for _, e := range more {
 		a.changeRowsOf(t.ID, e.Range)
 		s.MarkGarbage(e.Range)

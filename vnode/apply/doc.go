@@ -36,7 +36,7 @@
 // A pipe from another cluster merges tables (merge.go), and stores rows together
 // with its checkpoint (pipe_sink.go). An outgoing pipe pins the log (pipe_source.go). A split seals
 // the old vgroup and fills the new ones (split.go). A rollup keeps a record of the changed time
-// ranges (rollup.go).
+// ranges (rollup.go). Alarms on values read notes of the late rows (late_rows.go).
 //
 // # Concurrency
 //

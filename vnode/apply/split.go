@@ -210,6 +210,7 @@ func (a *applier) adoptRows(d *unpack.Reader) (out Outcome, err error) {
 			return out, err
 		}
 	}
+	a.state.late.forget(a.arrivalTime()) // these rows are copies, and only the old vgroup knows when they arrived
 	return out, nil
 }
 

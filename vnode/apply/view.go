@@ -50,6 +50,7 @@ type LiveView struct {
 	changes Changes   // where rows were written since a split's last pass; nil outside a split
 	pipes   PipeState // the state of replication to other clusters
 	rollups rollups   // the changes that rollups have yet to compute, and their fencing tokens
+	late    lateRows  // which tables have recently received late rows
 }
 
 // Config returns the settings that the state was loaded with.

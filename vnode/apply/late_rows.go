@@ -1,0 +1,201 @@
+package apply
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file notes which tables have recently received late rows, so that alarms on values replay only those.
+// The marks of rollups and the day versions cannot tell that: they have times, but no tables.
+//
+// Every replica takes the notes, so they survive a failover. They are in memory only, and change no result of Apply.
+//
+// Invariant: each late row that was applied after lateRows.completeAfter lies in an Arrival of its table, whose
+// At is not before the row's entry.
+
+const (
+	// LateAfter is the age at which an arriving row is late. So is any row that is older than the last DELETE or SET TAG.
+	LateAfter = time.Minute
+	// MaxLateness is the age up to which late rows are noted: a day, and an hour for the time until the notes are read.
+	MaxLateness = 25 * time.Hour
+
+	// arrivalLifetime is how long a note is kept at least. A reader needs it only for the time of a failover.
+	arrivalLifetime = 15 * time.Minute
+	// maxArrivals limits the notes of a table. Those that are merged to keep it make a reader replay more.
+	maxArrivals = 10
+	// maxLateTables limits the notes of a replica to about 80 MB. One more table discards them all.
+	maxLateTables = 1 << 17
+)
+
+// An Arrival says that entries up to the HLC timestamp At have written late rows within Span.
+type Arrival struct {
+	At   hlc.Timestamp
+	Span block.Range
+
+	first hlc.Timestamp // the earliest of those entries
+}
+
+// lateRows holds the notes of a replica. The store's lock guards it.
+type lateRows struct {
+	tables        map[catalog.ObjectID][]Arrival // in ascending order of At
+	completeAfter hlc.Timestamp
+	sweptAt       hlc.Timestamp // when expired notes were last removed
+	revisedAt     hlc.Timestamp // of the last DELETE or SET TAG of any table
+}
+
+// add notes an arrival, which must not be before the earlier ones.
+func (l *lateRows) add(table catalog.ObjectID, arrival Arrival) {
+	if arrival.At > l.sweptAt+hlc.Timestamp(arrivalLifetime) {
+		l.sweep(arrival.At)
+	}
+	list, known := l.tables[table]
+	if !known && len(l.tables) == maxLateTables {
+		l.forget(arrival.At)
+	}
+	if l.tables == nil {
+		l.tables = map[catalog.ObjectID][]Arrival{}
+	}
+
+	arrival.first = arrival.At
+	list = append(list, arrival)
+	if len(list) > maxArrivals {
+		list = mergeClosest(list)
+	}
+	l.tables[table] = list
+}
+
+// mergeClosest merges the two neighbours that together cover the least time in proportion to their age. A reader that asks
+// for the last ten seconds of a steady sender then gets about twenty, and not the whole list. Within one statement,
+// it merges those whose rows are closest.
+func mergeClosest(list []Arrival) []Arrival {
+	now := list[len(list)-1].At + hlc.Timestamp(time.Second)
+	distance := func(i int) float64 { return float64(list[i+1].At-list[i].first) / float64(now-list[i+1].At) }
+	gap := func(i int) int64 { return list[i+1].Span.From - list[i].Span.To }
+
+	best := 0
+	for i := 1; i < len(list)-1; i++ {
+		if cmp.Or(cmp.Compare(distance(i), distance(best)), cmp.Compare(gap(i), gap(best))) < 0 {
+			best = i
+		}
+	}
+
+	list[best+1].first = list[best].first
+	older, newer := list[best].Span, &list[best+1].Span
+	*newer = block.Range{From: min(older.From, newer.From), To: max(older.To, newer.To)}
+	return slices.Delete(list, best, best+1)
+}
+
+// sweep removes the expired notes.
+func (l *lateRows) sweep(now hlc.Timestamp) {
+	l.sweptAt = now
+	for table, list := range l.tables {
+		for len(list) > 0 && list[0].At+hlc.Timestamp(arrivalLifetime) < now {
+			l.completeAfter = max(l.completeAfter, list[0].At)
+			list = list[1:]
+		}
+		l.tables[table] = list
+		if len(list) == 0 {
+			delete(l.tables, table)
+		}
+	}
+}
+
+// forget discards all notes, including those of the entry at now.
+func (l *lateRows) forget(now hlc.Timestamp) {
+	l.tables = nil
+	l.completeAfter = max(l.completeAfter, now)
+}
+
+// arrivalTime returns the time of the current statement. It is later than any position that a reader has seen.
+func (a *applier) arrivalTime() hlc.Timestamp { return max(a.version.HLCTime, a.applied.HLCTime+1) }
+
+// lateTimes returns the timestamps at which a row of the current statement is late. The oldest follows the clock of
+// KEEP, so that a clock that has jumped ahead hides no row.
+func (a *applier) lateTimes() block.Range {
+	precision, now := a.state.cfg.Precision, a.version.HLCTime
+	return block.Range{
+		From: precision.Of(min(now, a.applied.RetentionTime).Time().Add(-MaxLateness)),
+		To:   max(precision.Of(now.Time().Add(-LateAfter)), precision.Of(a.state.late.revisedAt.Time())+1),
+	}
+}
+
+// noteLate notes the rows of t from first to last, if one of them may be late. late is the result of lateTimes.
+func (a *applier) noteLate(t *catalog.Table, first, last int64, late block.Range) {
+	if first < late.To && last >= late.From {
+		a.state.late.add(t.ID, Arrival{At: a.arrivalTime(), Span: block.Range{From: first, To: min(last, math.MaxInt64-1) + 1}})
+	}
+}
+
+// noteLateBlock notes the late rows of a block. times holds their timestamps, or is nil. It omits large gaps, such as
+// that between a late row and the current ones.
+func (a *applier) noteLateBlock(t *catalog.Table, h *block.Header, times []int64) {
+	late := a.lateTimes()
+	if h.First >= late.To || h.Last < late.From {
+		return
+	}
+
+	largeGap := max(uint64(h.Last-h.First)/maxArrivals, uint64(LateAfter/a.state.cfg.Precision.Unit()))
+	first, previous := h.First, h.First
+	for _, ts := range times {
+		if uint64(ts-previous) > largeGap {
+			a.noteLate(t, first, previous, late)
+			first = ts
+		}
+		previous = ts
+	}
+	a.noteLate(t, first, h.Last, late)
+}
+
+// LateRows is the result of LiveView.LateRows.
+type LateRows struct {
+	Tables   []LateTable
+	Complete bool          // no late row is missing from Tables
+	Until    hlc.Timestamp // the argument after of the next call
+}
+
+// A LateTable is a table whose past has changed.
+type LateTable struct {
+	Name     string
+	Arrivals []Arrival     `json:",omitempty"`
+	Revised  hlc.Timestamp `json:",omitempty"` // the time of its last DELETE or SET TAG
+}
+
+// LateRows returns those of tables that have received late rows since after, or were revised since revisedAfter.
+// Both bounds are exclusive. If the notes are incomplete, it returns all revised tables.
+func (v *LiveView) LateRows(tables []*catalog.Table, after, revisedAfter hlc.Timestamp) LateRows {
+	arrivals := make([][]Arrival, len(tables))
+	v.store.Lock()
+	result := LateRows{Complete: v.late.completeAfter <= after, Until: max(v.Applied().HLCTime, v.late.completeAfter)}
+	for i, t := range tables {
+		for _, arrival := range v.late.tables[t.ID] {
+			if arrival.At > after {
+				arrivals[i] = append(arrivals[i], arrival)
+			}
+		}
+	}
+	v.store.Unlock()
+
+	if !result.Complete {
+		revisedAfter = 0
+	}
+	records := v.Records()
+	for i, t := range tables {
+		revised := catalog.RangeTombstonesOf(records, store.Series(t.ID)).Newest().HLCTime // the first series has them all
+		if t.Stable != nil {
+			for _, set := range t.TagValues().Versions {
+				revised = max(revised, set.HLCTime)
+			}
+		}
+		if len(arrivals[i]) > 0 || revised > revisedAfter {
+			result.Tables = append(result.Tables, LateTable{t.Name, arrivals[i], revised})
+		}
+	}
+	return result
+}
