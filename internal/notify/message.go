@@ -18,7 +18,7 @@ const (
 
 // message is one alert. Scripts and webhooks depend on its JSON names.
 type message struct {
-	State       string    `json:"state"` // raised, cleared or test
+	State       string    `json:"state"` // raised, cleared or test; for an alarm on values also gone, retired or dropped
 	Code        string    `json:"code"`
 	Object      string    `json:"object"`
 	Level       string    `json:"level"`

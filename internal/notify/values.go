@@ -14,10 +14,10 @@ import (
 // outboxTimeout bounds a call of the Outbox, which must not hold up the alert about its own unavailability.
 const outboxTimeout = 3 * time.Second
 
-// A ValueAlert reports that some series have raised or cleared an alarm on values.
+// A ValueAlert reports that some series have raised or ended an alarm on values.
 type ValueAlert struct {
 	Alarm  string
-	Raised bool
+	State  string // raised, cleared, gone, retired or dropped
 	Object string // the series
 	Since  time.Time
 	Lines  []string // the events
@@ -66,7 +66,7 @@ func (c *courier) sendValueAlert(ctx context.Context) bool {
 
 	if c.deliver(ctx, valueMessage(next, c.n.Duty())) {
 		*q = valueQueue{unconfirmed: next}
-		c.log.Info("alert sent", "alarm", next.Alarm, "raised", next.Raised)
+		c.log.Info("alert sent", "alarm", next.Alarm, "state", next.State)
 	} else {
 		q.backoff = alarm.RetryBackoff.Next(q.backoff)
 		q.retryAt = time.Now().Add(q.backoff)
@@ -95,7 +95,7 @@ func valueMessage(a *ValueAlert, from Duty) message {
 	}
 
 	m := message{
-		State:       "cleared",
+		State:       a.State,
 		Code:        Sanitize(a.Alarm),
 		Object:      Sanitize(a.Object),
 		Level:       "value",
@@ -104,9 +104,6 @@ func valueMessage(a *ValueAlert, from Duty) message {
 		Trend:       Sanitize(a.Trend),
 		From:        from.Self,
 		Cluster:     Sanitize(from.ClusterName),
-	}
-	if a.Raised {
-		m.State = "raised"
 	}
 	return m.withSubject(m.Code + " " + m.Object)
 }

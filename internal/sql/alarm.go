@@ -17,13 +17,16 @@ const (
 	maxAlarmDelay = 366 * 24 * time.Hour
 )
 
-// CreateAlarm is CREATE ALARM name ON table WHEN {condition | SILENT} [FOR duration] [UNTIL condition] [SINCE 'time'].
+// CreateAlarm is CREATE [OR REPLACE] ALARM name ON table WHEN {condition | [field] SILENT} [FOR duration] [UNTIL condition]
+// [SINCE 'time'].
 type CreateAlarm struct {
 	Name        string
 	IfNotExists bool
+	OrReplace   bool
 	Table       TableName
 
 	When  Expr          // nil for SILENT
+	Field string        // the field that SILENT watches; empty for the whole series
 	For   time.Duration // the on-delay; zero without FOR
 	Until Expr          // nil without UNTIL
 	Since string        // the time of creation, which a backup preserves; empty means now
@@ -42,14 +45,18 @@ type ClearAlarm struct {
 }
 
 // createAlarm parses the rest of CREATE ALARM.
-func (p *parser) createAlarm() *CreateAlarm {
-	s := &CreateAlarm{IfNotExists: p.accept("if", "not", "exists")}
+func (p *parser) createAlarm(orReplace bool) *CreateAlarm {
+	s := &CreateAlarm{OrReplace: orReplace, IfNotExists: !orReplace && p.accept("if", "not", "exists")}
 	s.Name = p.ident(MaxAlarmName)
 	p.expect("on")
 	s.Table = p.tableName()
 
 	p.expect("when")
-	if p.accept("silent", "for") {
+	if p.isSilentField() {
+		s.Field = p.ident(MaxName)
+		p.expect("silent", "for")
+		s.For = p.alarmDelay()
+	} else if p.accept("silent", "for") {
 		s.For = p.alarmDelay()
 	} else {
 		s.When = p.expr()
@@ -65,6 +72,12 @@ func (p *parser) createAlarm() *CreateAlarm {
 		s.Since = p.stringLit()
 	}
 	return s
+}
+
+// isSilentField reports whether a field and SILENT follow. A condition such as NOT silent reads a field of that name.
+func (p *parser) isSilentField() bool {
+	startsCondition := p.tok.kind == symbol || p.is("not") || p.is("case")
+	return !startsCondition && p.peek().is("silent")
 }
 
 // alarmDelay parses the duration after FOR.
@@ -88,6 +101,9 @@ func (p *parser) clearAlarm() *ClearAlarm {
 // Trigger returns the part of the statement that says when the alarm is raised, such as "level > 90 FOR 5m".
 func (s *CreateAlarm) Trigger() string {
 	text := "SILENT"
+	if s.Field != "" {
+		text = quoteName(s.Field) + " SILENT"
+	}
 	if s.When != nil {
 		text = s.When.String()
 	}
@@ -107,7 +123,8 @@ func formatDelay(d time.Duration) string {
 
 // String implements Statement.
 func (s *CreateAlarm) String() string {
-	text := "CREATE ALARM " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + " ON " + s.Table.String() + " WHEN " + s.Trigger()
+	text := "CREATE " + when(s.OrReplace, "OR REPLACE ") + "ALARM " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name)
+	text += " ON " + s.Table.String() + " WHEN " + s.Trigger()
 	if s.Until != nil {
 		text += " UNTIL " + s.Until.String()
 	}

@@ -64,7 +64,9 @@ func (p *parser) create() Statement {
 	case p.accept("index"):
 		return p.createIndex()
 	case p.accept("alarm"):
-		return p.createAlarm()
+		return p.createAlarm(false)
+	case p.accept("or", "replace", "alarm"):
+		return p.createAlarm(true)
 	}
 
 	p.unsupported("CREATE ", unsupportedCreate)

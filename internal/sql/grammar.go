@@ -133,15 +133,19 @@ var Grammar = []Topic{{
 	Examples: []string{"DROP STREAM hourly"},
 }, {
 	Name: "CREATE ALARM",
-	Syntax: `CREATE ALARM [IF NOT EXISTS] alarm ON [db.]table
-  WHEN {condition [FOR duration] [UNTIL condition] | SILENT FOR duration}
+	Syntax: `CREATE {ALARM [IF NOT EXISTS] | OR REPLACE ALARM} alarm ON [db.]table
+  WHEN {condition [FOR duration] [UNTIL condition] | [field] SILENT FOR duration}
   [SINCE 'time']`,
 	Text: "Watches each series of a table, and sends an alert when the condition has held for the duration. " +
 		"A condition reads tags, and the last value of each field. The alarm clears when WHEN no longer holds, and UNTIL does. " +
+		"OR REPLACE changes an alarm from now on, and keeps its raised series. " +
 		"The result lists the series that had ended before the alarm was created, or before SINCE. " +
 		"They are ignored until their next row. " +
 		"It needs READ on the table and WRITE on its database. See tnode help data/alarms.",
-	Examples: []string{"CREATE ALARM runs_dry ON pumps WHEN flow < 1 FOR 30s UNTIL flow > 2"},
+	Examples: []string{
+		"CREATE ALARM runs_dry ON pumps WHEN flow < 1 FOR 30s UNTIL flow > 2",
+		"CREATE OR REPLACE ALARM dead_meter ON pumps WHEN flow SILENT FOR 5m",
+	},
 }, {
 	Name:     "CLEAR ALARM",
 	Syntax:   "CLEAR ALARM alarm [WHERE condition]",

@@ -31,6 +31,13 @@ type Alarm struct {
 	Table   sql.TableName
 	Created time.Time
 	Text    SQL // the CREATE ALARM, with a qualified table and without SINCE
+
+	// Stored is when Text was stored. Created is earlier after a restore or CREATE OR REPLACE.
+	Stored time.Time `json:",omitzero" level:"6"`
+	// Replaced means that the alarm had another Text before Stored.
+	Replaced bool `json:",omitzero" level:"6"`
+	// Restored means that the rows from before Stored may be those of a backup.
+	Restored bool `json:",omitzero" level:"6"`
 }
 
 // Alarm returns the alarm of this name.

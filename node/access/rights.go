@@ -128,9 +128,14 @@ func (c *Controller) needsRoot(u meta.User, request fmt.Stringer) bool {
 // checkDatabases enforces the read-only mode and the schema ownership of databases, which
 // apply to every account.
 func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs []sql.Permission) error {
-	if _, shows := description.(*sql.Show); shows || s.Pipe { // SHOW DROPPED TABLES needs WRITE, but only reads
+	switch description.(type) {
+	case *sql.Show, *sql.CreateAlarm, *sql.DropAlarm, *sql.ClearAlarm: // these may need WRITE, but only read the database
 		return nil
 	}
+	if s.Pipe {
+		return nil
+	}
+
 	view := c.cluster.View()
 	for _, n := range needs {
 		if db, _ := view.Database(s.DatabaseOf(n.On)); db.ReadOnly && n.Right.Writes() {

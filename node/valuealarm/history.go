@@ -37,9 +37,9 @@ var declarations = map[string]string{
 	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d)) "+
 		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, textBytes, trendBytes),
 	"outbox": fmt.Sprintf("(ts TIMESTAMP, sent BOOL, urgent BOOL, alarm VARCHAR(%[1]d), state VARCHAR(16), since TIMESTAMP, "+
-		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d)) "+
+		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d), trips BIGINT) "+
 		"TAGS (target VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes, linesBytes),
-	"uptime": fmt.Sprintf("(ts TIMESTAMP, ended TIMESTAMP) TAGS (source VARCHAR(%d))", nameBytes),
+	"uptime": fmt.Sprintf("(ts TIMESTAMP, ended TIMESTAMP, checked TIMESTAMP, lateness BIGINT) TAGS (source VARCHAR(%d))", nameBytes),
 }
 
 // createHistory creates the database and its super tables, unless they exist.
@@ -66,6 +66,31 @@ func (s *Service) createHistory(ctx context.Context) error {
 		if t.precision != sql.Nanosecond {
 			return invalid("the history needs the database %s in nanoseconds: restore the present one under another name, and drop it",
 				meta.AlarmDatabase)
+		}
+	}
+	return nil
+}
+
+// addedColumns has the columns of declarations that the tables of release 0.5.0 lack. Only level 6 writes them.
+var addedColumns = []struct{ table, name, kind string }{
+	{"outbox", "trips", "BIGINT"}, {"uptime", "checked", "TIMESTAMP"}, {"uptime", "lateness", "BIGINT"},
+}
+
+// addColumns adds the missing ones of addedColumns.
+func (s *Service) addColumns(ctx context.Context) error {
+	for _, c := range addedColumns {
+		name := sql.TableName{Database: meta.AlarmDatabase, Name: c.table}
+		exists := func() bool {
+			t, err := s.openTable(ctx, name)
+			return err == nil && slices.ContainsFunc(t.schema.Columns, func(column sql.Column) bool { return column.Name == c.name })
+		}
+		if exists() {
+			continue
+		}
+
+		err := s.query(ctx, fmt.Sprintf("ALTER STABLE %s ADD COLUMN %s %s", name, c.name, c.kind), nil)
+		if err != nil && !exists() { // another watcher may have been faster
+			return fmt.Errorf("add the column %s to %s: %w", c.name, name, err)
 		}
 	}
 	return nil
@@ -113,9 +138,9 @@ func (s *Service) lastChanges(ctx context.Context, filter string, t int64, visit
 	return s.readChanges(ctx, "LAST(ts), LAST(state), LAST(series), LAST(reading), LAST(trend)", filter, fmt.Sprint("ts < ", t), visit)
 }
 
-// changesIn visits the changes of a table in a period, those of each alarm and series in time order.
-func (s *Service) changesIn(ctx context.Context, t sql.TableName, p period, visit func(change)) error {
-	return s.readChanges(ctx, "ts, state, series, reading, trend", sourceIs(t), fmt.Sprintf("ts BETWEEN %d AND %d", p.from, p.to), visit)
+// changesIn visits the changes in a period, those of each alarm and series in time order. filter is as for lastChanges.
+func (s *Service) changesIn(ctx context.Context, filter string, p period, visit func(change)) error {
+	return s.readChanges(ctx, "ts, state, series, reading, trend", filter, fmt.Sprintf("ts BETWEEN %d AND %d", p.from, p.to), visit)
 }
 
 func (s *Service) readChanges(ctx context.Context, items, filter, times string, visit func(change)) error {
@@ -133,23 +158,37 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 	})
 }
 
-// uptimeRow returns the row of a period in which a table was watched without an outage.
-func uptimeRow(t sql.TableName, p period) ingest.TableRows {
-	return ingest.TableRows{
+// An uptime is a period in which a table was watched without an outage, and what the next watcher needs to continue.
+// Before level 6, it has only the period.
+type uptime struct {
+	period
+	checked  int64 // all rows that were stored before this time have been replayed
+	lateness int64 // see watcher.lateness
+}
+
+func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
+	row := ingest.TableRows{
 		Table:      childName("uptime", t.String()),
 		SuperTable: "uptime",
 		TagNames:   []string{"source"},
 		TagValues:  []sql.Value{text(t.String())},
 		Columns:    []string{"ts", "ended"},
-		Values:     []sql.Value{timestamp(p.from), timestamp(p.to)},
+		Values:     []sql.Value{timestamp(u.from), timestamp(u.to)},
 	}
+	if u.checked != 0 {
+		row.Columns = append(row.Columns, "checked", "lateness")
+		row.Values = append(row.Values, timestamp(u.checked), bigint(u.lateness))
+	}
+	return row
 }
 
-// readUptimes returns the last periods of uptimeRow that have begun by now, in ascending order.
-func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now int64) (uptimes []period, _ error) {
-	statement := fmt.Sprintf("SELECT ts, ended FROM %s WHERE %s AND ts <= %d ORDER BY ts DESC LIMIT %d",
+// readUptimes returns the last uptimes that have begun by now, in ascending order.
+func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now int64) (uptimes []uptime, _ error) {
+	statement := fmt.Sprintf("SELECT ts, ended, checked, lateness FROM %s WHERE %s AND ts <= %d ORDER BY ts DESC LIMIT %d",
 		uptimeTable, sourceIs(t), now, maxUptimes)
-	err := s.query(ctx, statement, func(row []sql.Value) { uptimes = append(uptimes, period{row[0].Int, row[1].Int}) })
+	err := s.query(ctx, statement, func(row []sql.Value) {
+		uptimes = append(uptimes, uptime{period{row[0].Int, row[1].Int}, row[2].Int, row[3].Int})
+	})
 	slices.Reverse(uptimes)
 	return uptimes, err
 }
@@ -172,6 +211,8 @@ func (s *Service) write(ctx context.Context, rows []ingest.TableRows) error {
 func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
 
 func clipped(s string, maxBytes int) sql.Value { return text(sql.Truncate(s, maxBytes)) }
+
+func bigint(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
 
 func timestamp(ns int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ns} }
 

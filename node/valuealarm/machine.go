@@ -1,6 +1,7 @@
 package valuealarm
 
 import (
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -8,36 +9,51 @@ import (
 
 // This file is the state machine of one alarm for one series. It uses no clock and no I/O. Times are Unix nanoseconds.
 //
-//	                            WHEN holds               FOR has passed
-//	retired ── a row ──▶ normal ─────────▶ pending ────────────────────▶ raised ── CLEAR ALARM ──▶ retired
-//	                      ▲ ▲                 │                            │
-//	                      │ └── WHEN fails ───┘                            │
-//	                      └────────── WHEN fails, and UNTIL holds ─────────┘
+//	                           WHEN has held for FOR          CLEAR ALARM
+//	retired ── a row ──▶ normal ─────────────────────▶ raised ───────────▶ retired
+//	                      ▲  ▲                          │  │
+//	                      │  └─ WHEN fails, UNTIL holds ┘  │ the series has no rows
+//	                      └──────────── a row ─────────── gone
 //
-// With SILENT, each row leads to pending instead of normal, and so starts FOR again. CLEAR ALARM with WHERE leads
-// to retired from every phase.
+// With SILENT, each row starts FOR again. CLEAR ALARM with WHERE leads to retired from every phase.
+//
+// A machine replays samples and the recorded events together. Where the stored rows are no longer those that caused
+// the events, it follows the history instead of deciding (A2); see firstOpen and follow.
 
 // A phase is a state of the diagram. An event is named after the phase that it enters.
 type phase string
 
 const (
 	normal  phase = "cleared"
-	pending phase = "pending"
 	raised  phase = "raised"
 	retired phase = "retired"
-	// withdrawn replaces an event of the history that late rows have disproved. No machine enters it.
-	withdrawn phase = "withdrawn"
+	gone    phase = "gone"
+
+	// No machine enters these phases.
+	dropped   phase = "dropped"   // by DROP ALARM
+	withdrawn phase = "withdrawn" // replaces an event of the history that late rows have disproved
 )
+
+const never = math.MaxInt64
 
 type state struct {
 	phase phase
-	since int64
+	since int64 // the time of the last event
 }
+
+// A truth is the result of a condition, which is unknown if a field that decides it has no value.
+type truth uint8
+
+const (
+	unknown truth = iota
+	fails
+	holds
+)
 
 // A sample is a row of a series, after each field has been given its last value.
 type sample struct {
 	at          int64
-	when, until bool
+	when, until truth
 	values      []sql.Value // of the fields that the alarm reads
 }
 
@@ -56,118 +72,216 @@ type timing struct {
 	silent  bool
 	outages []period // in ascending order; only SILENT skips them
 
-	floor    int64 // the last instant before the replayed rows; an older sample takes effect then
+	start    int64 // the condition applies from this time on
+	frozen   int64 // before this time, only rows that are known to have arrived change the history
+	oldest   int64 // a FOR that has ended before this time gives only the present state,
+	present  int64 // and its event gets this time
 	settleAt int64 // the next pass replays the rows from this time on
 }
 
 // due returns the end of a FOR that has begun at start.
 func (t *timing) due(start int64) int64 {
 	end := start + t.delay
+	if !t.silent {
+		return end
+	}
 	for _, o := range t.outages {
-		if t.silent && o.to > start && o.from < end {
+		if o.to > start && o.from < end {
 			end += o.to - max(o.from, start)
 		}
 	}
 	return end
 }
 
-// A machine replays samples in time order. The first may be older than floor, and stands for all older rows.
+// A position is all that a machine needs to continue.
+type position struct {
+	state
+	held int64 // since when WHEN has held, or zero; for SILENT, the time of the last row
+}
+
+// A machine replays samples in time order. Those up to floor cause no events of their own; the last gives the state at floor.
 type machine struct {
 	*timing
-	state
-	settled     state   // the state just before settleAt
-	retirements []int64 // the times of CLEAR ALARM that advance has not reached, in ascending order
+	position
+	settled position // just before settleAt
+	floor   int64
+
+	revised int64    // like timing.frozen, for a series that has lost rows or changed its tags
+	arrived []period // of the rows that are known to have arrived
+
+	unread    []state // the recorded events that the replay has not reached, in time order
+	wasRaised bool    // according to the history, at the time that the replay has reached
 
 	last   sample
 	events []event
 }
 
-func newMachine(t *timing, start state) machine {
-	return machine{timing: t, state: start, settled: start}
+func newMachine(t *timing, start position, floor int64) machine {
+	return machine{timing: t, position: start, settled: start, floor: max(floor, t.start), wasRaised: start.phase == raised}
+}
+
+// recall tells m about a recorded event, before the first sample. The calls must be in time order. It reports whether
+// the event belongs to the replayed time, and may thus be corrected.
+func (m *machine) recall(recorded state) bool {
+	if recorded.since > m.floor {
+		m.unread = append(m.unread, recorded)
+		return true
+	}
+	m.enter(recorded)
+	m.wasRaised = recorded.phase == raised
+	return false
 }
 
 // observe applies the next sample. It does not retain s.values.
 func (m *machine) observe(s sample) {
-	m.advance(s.at)
+	if s.at > m.floor {
+		m.advance(s.at, s.at)
+	}
 	s.values = append(m.last.values[:0], s.values...)
 	m.last = s
+	m.hold(s.at, s.when)
+}
 
-	at := max(s.at, m.floor)
-	if m.phase == retired {
-		if s.at <= m.since {
-			return
-		}
-		m.enter(normal, at)
+// hold updates held for the result of WHEN in a row.
+func (m *machine) hold(at int64, when truth) {
+	if at > m.since && (m.phase == retired || m.phase == gone) {
+		m.phase = normal
 	}
 
 	switch {
-	case m.silent:
-		m.endSilence(s.at)
-	case m.phase == normal && s.when && m.delay == 0:
-		m.emit(raised, at)
-	case m.phase == normal && s.when:
-		m.enter(pending, at)
-	case m.phase == pending && !s.when:
-		m.enter(normal, at)
-	case m.phase == raised && !s.when && s.until:
-		m.emit(normal, at)
+	case when != holds || m.phase == retired:
+		m.held = 0
+	case m.held == 0 || m.silent:
+		m.held = at
+	}
+
+	if at < m.settleAt {
+		m.settled.held = m.held
+		if m.since < m.settleAt {
+			m.settled.state = m.state
+		}
 	}
 }
 
-// endSilence applies a row to a SILENT alarm.
-func (m *machine) endSilence(row int64) {
-	if m.phase == raised {
-		if m.due(row) <= m.floor { // the row is too old to end it
+// finish ends the replay at now. The series is known up to clock, so no later FOR ends.
+func (m *machine) finish(now, clock int64) { m.advance(now+1, clock+1) }
+
+// advance applies all that happens before t without a row. No FOR ends at or after clock.
+func (m *machine) advance(t, clock int64) {
+	for len(m.unread) > 0 && m.unread[0].since < t {
+		recorded := m.unread[0]
+		m.unread = m.unread[1:]
+		if recorded.phase == raised || recorded.phase == normal {
+			m.decideBefore(recorded.since+1, clock)
+		} else {
+			m.decideBefore(recorded.since, clock)
+		}
+		m.follow(recorded)
+	}
+	m.decideBefore(t, clock)
+}
+
+// decideBefore emits the events that the last sample causes before t. A condition that fails exactly at the end of FOR
+// raises nothing, so no two events have the same time.
+func (m *machine) decideBefore(t, clock int64) {
+	for {
+		next := state{raised, m.nextStart(clock)}
+		if m.phase == raised {
+			next = state{normal, m.nextEnd()}
+		}
+		if next.since >= t {
 			return
 		}
-		m.emit(normal, max(row, m.floor))
-	}
-	m.enter(pending, row)
-}
 
-// advance applies all that happens before t without a row.
-func (m *machine) advance(t int64) {
-	for len(m.retirements) > 0 && m.retirements[0] < t {
-		m.raiseBefore(m.retirements[0])
-		m.emit(retired, m.retirements[0])
-		m.retirements = m.retirements[1:]
-	}
-	m.raiseBefore(t)
-}
-
-// raiseBefore raises a pending alarm if FOR ends before t. A condition that fails exactly then raises nothing, so
-// no two events have the same time.
-func (m *machine) raiseBefore(t int64) {
-	if m.phase != pending {
-		return
-	}
-	if at := max(m.due(m.since), m.floor); at < t {
-		m.emit(raised, at)
-	}
-}
-
-// finish ends the replay at now. A series without any sample was dropped or has expired, which ends its alarm.
-func (m *machine) finish(now int64) {
-	if m.last.at == 0 {
-		if m.phase == raised {
-			m.emit(normal, m.floor)
+		next.since = m.firstOpen(max(next.since, m.start, m.since+1))
+		if next.since >= t {
+			return
 		}
-		m.enter(normal, m.floor)
+		m.emit(next)
 	}
-	m.advance(now + 1)
 }
 
-func (m *machine) enter(p phase, at int64) {
-	m.state = state{p, at}
-	if at < m.settleAt {
-		m.settled = m.state
+// nextStart returns when the alarm is raised if no further row comes, or never.
+func (m *machine) nextStart(clock int64) int64 {
+	if m.held == 0 || m.last.when != holds {
+		return never
+	}
+	switch due := m.due(m.held); {
+	case due >= clock:
+		return never
+	case due < m.oldest:
+		return m.present
+	default:
+		return due
+	}
+}
+
+// nextEnd returns when the last sample clears the raised alarm, or never.
+func (m *machine) nextEnd() int64 {
+	at := max(m.last.at, m.floor)
+	isGood := m.last.when == fails && m.last.until == holds
+	if m.silent {
+		isGood = m.last.at > m.since && m.due(m.last.at) > at
+	}
+	if !isGood {
+		return never
+	}
+	return at
+}
+
+// firstOpen returns the first time from t on at which m may differ from the history. That is so after the frozen
+// time, among arrived rows until their FOR has passed, and wherever such rows have made it differ.
+func (m *machine) firstOpen(t int64) int64 {
+	if m.wasRaised != (m.phase == raised) {
+		return t
+	}
+	open := max(t, m.frozen, m.revised)
+	for _, p := range m.arrived {
+		if t <= m.due(p.to) {
+			open = min(open, max(t, p.from))
+		}
+	}
+	return open
+}
+
+// follow repeats a recorded event that m has not caused itself, unless the rows disprove it.
+func (m *machine) follow(recorded state) {
+	isChange := (recorded.phase == raised) != (m.phase == raised)
+	isFrozen := m.firstOpen(recorded.since) > recorded.since
+
+	stays := true // no row causes the other events, so none disproves them
+	switch recorded.phase {
+	case raised:
+		wasDue := m.held != 0 && m.held+m.delay <= recorded.since // m may be waiting for a late sender
+		stays = isChange && (isFrozen || wasDue || m.last.when == unknown)
+	case normal:
+		mayBeGood := m.last.when != holds && m.last.until != fails
+		stays = isChange && (isFrozen || mayBeGood)
+	}
+
+	if stays && recorded.since > m.since {
+		m.emit(recorded)
+	}
+	m.wasRaised = recorded.phase == raised
+}
+
+func (m *machine) enter(s state) {
+	m.state = s
+	if s.phase == retired {
+		m.held = 0
+	}
+	if s.since < m.settleAt {
+		m.settled.state = s
+		if s.phase == retired {
+			m.settled.held = 0
+		}
 	}
 }
 
 // emit is like enter, for a change that belongs in the history.
-func (m *machine) emit(p phase, at int64) {
-	m.enter(p, at)
+func (m *machine) emit(s state) {
+	m.enter(s)
 	cause := m.last
 	cause.values = slices.Clone(cause.values)
-	m.events = append(m.events, event{m.state, cause})
+	m.events = append(m.events, event{s, cause})
 }

@@ -25,78 +25,106 @@ const (
 	calmTime = time.Minute
 	maxHold  = 10 * time.Minute
 
+	// An urgent alert about past trips waits likewise, because a backlog may come in parts. The pass after one rests for minRest.
+	pastCalmTime = 3 * minRest
+	maxPastHold  = 30 * time.Second
+
 	// outboxTime is how long an alert is retried.
 	outboxTime = 7 * 24 * time.Hour
 	// maxWaiting is how many alerts of a target are read at once.
 	maxWaiting = 500
 )
 
-// news collects the state changes of one alarm that one pass or statement must report. outboxRows turns them into at
-// most two alerts for each target.
+// past is the state in the outbox of an alert about trips that were over before they were found.
+const past phase = "past"
+
+// news collects what one pass or statement must report of one alarm. outboxRows turns it into one alert for each state
+// and target.
 type news struct {
-	starts, ends []change // the series that were raised, and those that are no longer raised
-	urgent       bool     // the alerts are within the rate limits, and are sent without waiting for calmTime
+	reports []report
+	urgent  bool // the alerts are within the rate limits, and are sent without waiting for calmTime
 }
 
-// with adds changes to n and returns n. If n is nil, it allocates a new value.
-func (n *news) with(changes []change, urgent bool) *news {
+// with adds reports to n and returns n. If n is nil, it allocates a new value.
+func (n *news) with(reports []report, urgent bool) *news {
 	if n == nil {
 		n = &news{}
 	}
 	n.urgent = n.urgent || urgent
-	for _, c := range changes {
-		if c.phase == raised {
-			n.starts = append(n.starts, c)
-		} else {
-			n.ends = append(n.ends, c)
-		}
-	}
+	n.reports = append(n.reports, reports...)
 	return n
 }
 
-// outboxRows returns an alert for the starts and then one for the ends, for each target.
+func (n *news) hasPastTrips() bool {
+	return slices.ContainsFunc(n.reports, func(r report) bool { return r.alertState() == past })
+}
+
+func (r report) alertState() phase {
+	if r.ended != 0 {
+		return past
+	}
+	return r.phase
+}
+
+// outboxRows returns the alerts for each target. The starts come before the ends.
 func (s *Service) outboxRows(n *news) (rows []ingest.TableRows) {
-	for _, changes := range [][]change{n.starts, n.ends} {
-		if len(changes) == 0 {
+	for _, p := range []phase{past, raised, normal, gone, retired, dropped} {
+		reports := slices.DeleteFunc(slices.Clone(n.reports), func(r report) bool { return r.alertState() != p })
+		if len(reports) == 0 {
 			continue
 		}
-		values := s.outboxValues(changes, n.urgent)
+
+		columns := []string{"ts", "sent", "urgent", "alarm", "state", "since", "series", "events", "trend"}
+		values := s.outboxValues(reports, n.urgent)
+		if p == past {
+			columns, values = append(columns, "trips"), append(values, bigint(int64(len(reports))))
+		}
 		for _, target := range s.Targets() {
-			columns := []string{"ts", "sent", "urgent", "alarm", "state", "since", "series", "events", "trend"}
 			rows = append(rows, outboxRow(target, columns, values))
 		}
 	}
 	return rows
 }
 
-func (s *Service) outboxValues(changes []change, urgent bool) []sql.Value {
-	first := changes[0]
-	word := "cleared"
-	if first.phase == raised {
-		word = "raised"
-	}
-
+// outboxValues returns the row for reports that have the same alertState. Those of a series are adjacent.
+func (s *Service) outboxValues(reports []report, urgent bool) []sql.Value {
+	first := reports[0]
 	var lines []string
-	for _, c := range changes[:min(len(changes), maxLines)] {
-		line := fmt.Sprintf("%s %s %s: %s", s.formatTime(c.since), word, sql.Truncate(c.series, textBytes/2), c.reading)
-		lines = append(lines, notify.Sanitize(sql.Truncate(line, textBytes)))
+	for _, r := range reports[:min(len(reports), maxLines)] {
+		lines = append(lines, s.line(r))
 	}
-	if len(changes) > maxLines {
-		lines = append(lines, fmt.Sprintf("and %d more series: see %s", len(changes)-maxLines, historyTable))
+	if len(reports) > maxLines && first.ended == 0 { // combinePast counts the others
+		lines = append(lines, fmt.Sprintf("and %d more series: see %s", len(reports)-maxLines, historyTable))
 	}
 
+	bySeries := slices.CompactFunc(slices.Clone(reports), func(a, b report) bool { return a.child == b.child })
 	series, trend := sql.Truncate(first.series, textBytes/2), first.trend
-	if len(changes) > 1 {
-		series += fmt.Sprintf(" and %d more", len(changes)-1)
+	if len(bySeries) > 1 {
+		series += fmt.Sprintf(" and %d more", len(bySeries)-1)
 	}
-	for _, c := range changes[1:min(len(changes), maxTrendSeries)] {
-		trend += "&tag.tbname=" + url.QueryEscape(c.child)
+	if first.ended == 0 && !slices.ContainsFunc(reports, func(r report) bool { return !r.late }) {
+		series += " (late)"
+	}
+	for _, r := range bySeries[1:min(len(bySeries), maxTrendSeries)] {
+		trend += "&tag.tbname=" + url.QueryEscape(r.child)
 	}
 
 	return []sql.Value{
-		timestamp(s.uniqueNow()), sql.Bool(false), sql.Bool(urgent), text(first.alarm), text(word), timestamp(first.since),
-		text(series), text(strings.Join(lines, "\n")), clipped(trend, trendBytes),
+		timestamp(s.uniqueNow()), sql.Bool(false), sql.Bool(urgent), text(first.alarm), text(string(first.alertState())),
+		timestamp(first.since), text(series), text(strings.Join(lines, "\n")), clipped(trend, trendBytes),
 	}
+}
+
+// line describes one event of an alert.
+func (s *Service) line(r report) string {
+	word, remark := r.alertState(), ""
+	if word == past {
+		word, remark = raised, " (late; over at "+s.formatTime(r.ended)+")"
+	} else if r.late {
+		remark = " (late)"
+	}
+	line := fmt.Sprintf("%s %s %s: %s", s.formatTime(r.since), word, sql.Truncate(r.series, textBytes/2), r.reading)
+	return notify.Sanitize(sql.Truncate(line, textBytes-len(remark)) + remark)
 }
 
 func outboxRow(target string, columns []string, values []sql.Value) ingest.TableRows {
@@ -125,6 +153,8 @@ type waiting struct {
 	urgent bool
 }
 
+func (w waiting) isPast() bool { return phase(w.State) == past }
+
 // NextAlert implements notify.Outbox.
 func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAlert, error) {
 	view, now := s.Host.View(), s.now()
@@ -133,13 +163,12 @@ func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAl
 	}
 
 	var all []waiting
-	statement := fmt.Sprintf("SELECT ts, urgent, alarm, state, since, series, events, trend FROM %s "+
-		"WHERE target = %s AND ts > %d AND sent = false ORDER BY ts LIMIT %d",
-		outboxTable, text(target).SQL(), now-int64(outboxTime), maxWaiting)
+	unsent := fmt.Sprintf("FROM %s WHERE target = %s AND ts > %d AND sent = false", outboxTable, text(target).SQL(), now-int64(outboxTime))
+	statement := fmt.Sprintf("SELECT ts, urgent, alarm, state, since, series, events, trend %s ORDER BY ts LIMIT %d", unsent, maxWaiting)
 	err := s.query(ctx, statement, func(row []sql.Value) {
 		all = append(all, waiting{queued: row[0].Int, urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
 			Alarm:  row[2].Text,
-			Raised: phase(row[3].Text) == raised,
+			State:  row[3].Text,
 			Since:  time.Unix(0, row[4].Int),
 			Object: row[5].Text,
 			Lines:  strings.Split(row[6].Text, "\n"),
@@ -152,6 +181,14 @@ func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAl
 	}
 
 	alert := combine(due)
+	if due[0].isPast() {
+		// Only an outbox with such an alert is sure to have the column.
+		newest := due[len(due)-1].queued
+		statement := fmt.Sprintf("SELECT SUM(trips) %s AND alarm = %s AND ts <= %d", unsent, text(alert.Alarm).SQL(), newest)
+		if err := s.query(ctx, statement, func(row []sql.Value) { alert = combinePast(due, row[0].Int) }); err != nil {
+			return nil, err
+		}
+	}
 	if a, ok := view.Alarm(alert.Alarm); ok {
 		alert.Lines = append(alert.Lines, "", string(a.Text))
 	}
@@ -166,23 +203,63 @@ func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAl
 }
 
 // nextDue returns the alerts of one alarm that make up the next message, or nil. all is in time order.
-// The newest alert is never combined with others, so that the last message gives the present state.
+// The newest alert is never combined with others, so that the last message gives the present state. Those about past
+// trips give no state, and make a message of their own.
 func nextDue(all []waiting, now int64) []waiting {
-	byAlarm := map[string][]waiting{}
+	type topic struct {
+		alarm  string
+		isPast bool
+	}
+	byTopic := map[topic][]waiting{}
 	for _, w := range all {
-		byAlarm[w.Alarm] = append(byAlarm[w.Alarm], w)
+		key := topic{w.Alarm, w.isPast()}
+		byTopic[key] = append(byTopic[key], w)
 	}
 
 	for _, oldest := range all {
-		alerts := byAlarm[oldest.Alarm]
+		alerts := byTopic[topic{oldest.Alarm, oldest.isPast()}]
+		calm, hold := calmTime, maxHold
 		isUrgent := slices.ContainsFunc(alerts, func(w waiting) bool { return w.urgent })
-		isCalm := now-alerts[len(alerts)-1].queued >= int64(calmTime)
-		isOverdue := now-oldest.queued >= int64(maxHold) || len(all) == maxWaiting
-		if isUrgent || isCalm || isOverdue {
+		if isUrgent && oldest.isPast() {
+			calm, hold, isUrgent = pastCalmTime, maxPastHold, false
+		}
+
+		isCalm := now-alerts[len(alerts)-1].queued >= int64(calm)
+		isOverdue := now-oldest.queued >= int64(hold) || len(all) == maxWaiting
+		switch {
+		case !isUrgent && !isCalm && !isOverdue:
+		case oldest.isPast():
+			return alerts
+		default:
 			return alerts[:max(1, len(alerts)-1)]
 		}
 	}
 	return nil
+}
+
+// combinePast makes one message of alerts about a number of past trips. Its state is raised, because it says nothing
+// about the present: the same series may be raised again.
+func combinePast(alerts []waiting, trips int64) notify.ValueAlert {
+	combined := alerts[0].ValueAlert
+	combined.State, combined.Lines = string(raised), nil
+	for _, w := range alerts {
+		combined.Lines = append(combined.Lines, w.Lines...)
+	}
+	combined.Lines = combined.Lines[:min(len(combined.Lines), 2*maxLines)]
+	if more := trips - int64(len(combined.Lines)); more > 0 {
+		combined.Lines = append(combined.Lines, fmt.Sprintf("and %d more: see %s", more, historyTable))
+	}
+	combined.Lines = append(combined.Lines, "", "This reports the past. SHOW VALUE ALARMS lists what is active now.")
+
+	if slices.ContainsFunc(alerts, func(w waiting) bool { return w.Object != combined.Object }) {
+		combined.Object += " and others"
+	}
+	if trips == 1 {
+		combined.Object += " (late report of 1 past trip)"
+	} else {
+		combined.Object += fmt.Sprintf(" (late report of %d past trips)", trips)
+	}
+	return combined
 }
 
 // combine makes one alert of several. The last start, if there is one, gives the subject.
@@ -195,7 +272,7 @@ func combine(alerts []waiting) notify.ValueAlert {
 	var lines []string
 	for _, w := range alerts {
 		lines = append(lines, w.Lines...)
-		if w.Raised || !combined.Raised {
+		if phase(w.State) == raised || phase(combined.State) != raised {
 			combined = w.ValueAlert
 		}
 	}

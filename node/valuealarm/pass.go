@@ -5,10 +5,10 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 )
 
@@ -34,26 +34,34 @@ type pass struct {
 	now     int64
 	rules   map[string]*rule // by name, without those that do not compile
 	matches []int32          // a buffer
+
+	watchedSince int64 // the earliest of the rules
+
+	// Only collectDebts and payDebts set these fields.
+	revised  map[string]int64 // the time of the last DELETE or SET TAG, by child table
+	keptFrom int64            // older rows have expired
+	paid     []payment
 }
 
-func (p *pass) run(ctx context.Context) error {
-	settleAt := max(p.from, p.now-int64(lateness))
-	for _, a := range p.alarms {
-		u, err := p.reader.compile(a)
-		if err != nil {
-			p.report(a, err)
-			continue
-		}
-		u.outages, u.floor, u.settleAt = p.outages, p.from-1, settleAt
-		p.rules[a.Name] = u
+func (p *pass) run(ctx context.Context) (err error) {
+	settleAt := max(p.from, p.now-int64(window))
+	p.compileRules(settleAt)
+	if err := p.replayWindow(ctx); err != nil {
+		return err
 	}
 
-	if err := p.rewind(ctx); err != nil {
-		return err
+	var deferred error
+	if p.hasNotes {
+		if err := p.collectDebts(ctx); err != nil {
+			return err
+		}
+		if deferred, err = p.payDebts(ctx); err != nil {
+			return err
+		}
 	}
-	if err := p.reader.scan(ctx, "", p.from, p.now, func(b *batch) error { return p.replay(ctx, b) }); err != nil {
-		return err
-	}
+	p.noteDeliveries()
+	p.settleDebts()
+	partial := p.countPartial()
 
 	if err := p.checkCurrent(ctx); err != nil {
 		return err
@@ -61,11 +69,147 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.record(ctx); err != nil {
 		return err
 	}
-	p.from = settleAt
+	p.from, p.passedAt = settleAt, p.now
 	for _, u := range p.rules {
-		p.report(u.Alarm, nil)
+		p.report(u.Alarm, partial[u.Name], deferred)
 	}
 	return nil
+}
+
+// compileRules sets p.rules and p.watchedSince.
+func (p *pass) compileRules(settleAt int64) {
+	p.watchedSince = never
+	for _, a := range p.alarms {
+		u, err := p.reader.compile(a)
+		if err != nil {
+			p.report(a, 0, err)
+			continue
+		}
+
+		u.outages, u.settleAt = p.outages, settleAt
+		u.oldest, u.present = p.now-int64(maxAge), p.from-1
+		u.watchedSince = max(u.watchedSince, p.upgradedAt)
+		u.frozen = u.watchedSince - int64(window)
+		if !p.hasNotes {
+			u.frozen = u.present
+		}
+		p.rules[a.Name] = u
+		p.watchedSince = min(p.watchedSince, u.watchedSince)
+	}
+}
+
+// replayWindow replays all series from their settled positions.
+func (p *pass) replayWindow(ctx context.Context) error {
+	r := &replay{pass: p, from: p.from}
+	for _, tracks := range p.tracks {
+		for name, t := range tracks {
+			if u := p.rules[name]; u != nil {
+				r.rewind(t, u)
+			} else {
+				delete(tracks, name)
+			}
+		}
+	}
+	return r.run(ctx, sourceIs(p.name), "")
+}
+
+// newestKnown returns the time after which the rows of a series are new to this pass.
+func (p *pass) newestKnown(child string) int64 {
+	if p.senders == nil {
+		return p.passedAt
+	}
+	if s := p.senders[child]; s != nil {
+		return s.newest
+	}
+	return 0
+}
+
+// noteDeliveries updates p.senders, and the lateness of the table, which is that of its latest sender.
+func (p *pass) noteDeliveries() {
+	isFirst := p.senders == nil
+	if isFirst {
+		p.senders, p.measuringSince = map[string]*sender{}, p.now
+	}
+	maps.DeleteFunc(p.senders, func(child string, _ *sender) bool { return p.reader.series[child] == nil })
+
+	var latest int64
+	for child, rows := range p.reader.series {
+		s := p.senders[child]
+		if s == nil {
+			s = &sender{newestAge: p.now - rows.last, previous: p.lateness, usual: p.lateness}
+			p.senders[child] = s
+		}
+
+		switch {
+		case rows.firstNew == 0:
+			s.newest = rows.last
+		case !isFirst:
+			s.deliver(rows.firstNew, rows.last, period{p.passedAt, p.now})
+		case p.noted[child] == nil: // it has been punctual during the failover
+			s.newest, s.usual = rows.last, 0
+		default:
+			s.newest = rows.last
+		}
+		if s.measured {
+			latest = max(latest, s.usual)
+		}
+	}
+
+	if p.now-p.measuringSince < int64(maxBatching) { // a gateway may not have sent yet
+		latest = max(latest, p.lateness)
+	}
+	p.lateness = latest
+}
+
+// settleDebts removes the debts that this pass has paid, and advances p.checked as far as the others allow.
+func (p *pass) settleDebts() {
+	for _, paid := range p.paid {
+		delete(paid.of, paid.child)
+	}
+
+	p.checked, p.owedSince = p.now, p.now
+	for _, all := range []debts{p.noted, p.doubted} {
+		for _, d := range all {
+			p.owedSince = min(p.owedSince, d.checked)
+		}
+	}
+}
+
+// countPartial returns how many of its series have only some of the fields of each rule.
+func (p *pass) countPartial() map[string]int {
+	counts := map[string]int{}
+	count := func(b *batch) error {
+		for _, u := range p.rules {
+			u.results = results{}
+			for row, s := range b.series {
+				if u.isPartial(s) && p.isWatched(u, b, row) {
+					counts[u.Name]++
+				}
+			}
+		}
+		return nil
+	}
+
+	b := p.reader.newBatch()
+	for _, s := range p.reader.series {
+		if s.last != 0 && slices.ContainsFunc(s.values, sql.Value.IsNull) {
+			_ = b.add(s, count) // count does not fail
+		}
+	}
+	_ = b.flush(count)
+	return counts
+}
+
+// isWatched reports whether u applies to the series of a row, and the series has neither ended nor been retired.
+func (p *pass) isWatched(u *rule, b *batch, row int) bool {
+	s := b.series[row]
+	last := u.initialState()
+	if t := p.tracks[s.name][u.Name]; t != nil {
+		last = t.state
+	}
+	isRetired := last.phase == retired && s.last <= last.since
+	_, isOut := u.sample(b, row)
+	return !isRetired && !isOut
 }
 
 // checkCurrent returns an error if the pass must not be recorded. Its conditions would have misread a column that has
@@ -81,135 +225,25 @@ func (p *pass) checkCurrent(ctx context.Context) error {
 
 	view := p.Host.View()
 	for _, a := range p.alarms {
-		if stored, _ := view.Alarm(a.Name); !stored.Created.Equal(a.Created) {
-			return errors.New("an alarm of the table has just been dropped")
+		if stored, _ := view.Alarm(a.Name); !stored.Created.Equal(a.Created) || stored.Text != a.Text {
+			return errors.New("an alarm of the table has just been dropped or replaced")
 		}
 	}
 	return nil
 }
 
-// rewind resets each track to its settled state, and gives it the history since then. That is read each time,
-// because CLEAR ALARM on any host may have added to it.
-func (p *pass) rewind(ctx context.Context) error {
-	for _, tracks := range p.tracks {
-		for name, t := range tracks {
-			if u := p.rules[name]; u != nil {
-				p.start(t, u)
-			} else {
-				delete(tracks, name)
-			}
-		}
-	}
-
-	return p.changesIn(ctx, p.name, period{p.from, p.now}, func(c change) {
-		u := p.rules[c.alarm]
-		if u == nil || !c.isOf(u.Alarm) {
-			return
-		}
-		t := p.trackOf(c.child, u)
-		t.label = c.series
-		t.recorded = append(t.recorded, c)
-		if c.phase == retired {
-			t.retirements = append(t.retirements, c.since)
-		}
-		p.reader.memory.Charge(eventBytes)
-	})
-}
-
-func (p *pass) start(t *track, u *rule) {
-	t.machine = newMachine(&u.timing, t.settled)
-	t.rule, t.before = u, t.phase
-	t.series, t.recorded = nil, nil
-	p.reader.memory.Charge(trackBytes)
-}
-
-// trackOf returns a track, and creates it if necessary. A new one is retired until it sees a row that is recent enough.
-func (p *pass) trackOf(child string, u *rule) *track {
-	t := p.tracks[child][u.Name]
-	if t == nil {
-		t = p.addTrack(child, u.Name, "", state{retired, u.endedBefore()})
-		p.start(t, u)
-	}
-	return t
-}
-
-// replay feeds a batch to the machines. Conditions are evaluated by column, and only a series for which one holds
-// gets a track. A row of any other series therefore costs a few nanoseconds for each alarm.
-func (p *pass) replay(ctx context.Context, b *batch) error {
-	for _, u := range p.rules {
-		p.matches = u.when.Matches(b.Batch, p.matches)
-		for _, row := range p.matches {
-			p.trackOf(b.series[row].name, u)
-		}
-		u.whenResults, u.untilResults = nil, nil // of the previous batch
-	}
-
-	for row, s := range b.series {
-		for _, t := range p.tracks[s.name] {
-			known := len(t.events)
-			t.observe(t.rule.sample(b, row))
-			t.series = s
-			p.reader.memory.Charge(int64(len(t.events)-known) * eventBytes)
-		}
-	}
-
-	for _, u := range p.rules {
-		if b.settled && !u.silent {
-			if err := p.lookBack(ctx, u, b); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// lookBack finds the start of FOR for the series of b whose condition already holds, although no pass has seen it
-// begin. That follows a failover, a backlog or CREATE ALARM.
-func (p *pass) lookBack(ctx context.Context, u *rule, b *batch) error {
-	var names []string
-	for _, row := range u.when.Matches(b.Batch, p.matches) {
-		if name := b.series[row].name; p.tracks[name][u.Name].state == (state{pending, u.floor}) {
-			names = append(names, text(name).SQL())
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-
-	since := map[string]int64{}
-	filter := "tbname IN (" + strings.Join(names, ", ") + ")"
-	err := p.reader.scan(ctx, filter, p.from-u.delay, p.from, func(older *batch) error {
-		results := u.when.Eval(older.Batch)
-		for row, s := range older.series {
-			switch {
-			case older.times[row] > u.floor: // the replay has it
-			case !isTrue(results, row):
-				delete(since, s.name)
-			case since[s.name] == 0:
-				since[s.name] = older.times[row]
-			}
-		}
-		return nil
-	})
-
-	for name, at := range since {
-		p.tracks[name][u.Name].enter(pending, at)
-	}
-	return err
-}
-
-// record writes the alerts, the changes of the history and the uptime, in this order (A3).
+// record writes the alerts, the changes of the history and the uptime, in this order (A4).
 func (p *pass) record(ctx context.Context) error {
 	var history []ingest.TableRows
 	alerts := map[string]*news{}
 	for _, child := range slices.Sorted(maps.Keys(p.tracks)) {
 		for name, t := range p.tracks[child] {
-			t.finish(p.now)
+			p.finish(child, t)
 			for _, c := range t.corrections(child) {
 				history = append(history, c.row())
 			}
-			if changes := t.news(child, p.now); len(changes) > 0 {
-				alerts[name] = alerts[name].with(changes, take(&t.chatter, seriesBurst, seriesInterval))
+			if reports := t.news(child, p.now, p.hasNotes); len(reports) > 0 {
+				alerts[name] = alerts[name].with(reports, take(&t.chatter, seriesBurst, seriesInterval))
 			}
 			if t.isIdle() {
 				delete(p.tracks[child], name)
@@ -221,8 +255,12 @@ func (p *pass) record(ctx context.Context) error {
 	}
 
 	var rows []ingest.TableRows
+	p.hurries = len(p.noted)+len(p.doubted) > 0
 	for name, n := range alerts {
 		n.urgent = n.urgent && take(p.buckets[name], alarmBurst, alarmInterval)
+		if n.urgent && n.hasPastTrips() {
+			p.hurries = true // the next part of a backlog can then join the message
+		}
 		rows = append(rows, p.outboxRows(n)...)
 	}
 	rows = append(rows, history...)
@@ -233,7 +271,26 @@ func (p *pass) record(ctx context.Context) error {
 			return err
 		}
 	}
-	return p.uptimes.add(p.name, p.uptime)
+
+	stored := uptime{period: p.uptime}
+	if p.hasNotes {
+		stored.checked, stored.lateness = p.owedSince, p.lateness
+	}
+	return p.uptimes.add(p.name, stored)
+}
+
+// finish ends the replay of a track. A raised series that can no longer be watched is gone.
+func (p *pass) finish(child string, t *track) {
+	clock := p.now
+	if s := p.senders[child]; s != nil {
+		clock = s.clock(p.now)
+	}
+	t.finish(p.now, clock)
+
+	rows := p.reader.series[child]
+	if t.phase == raised && (rows == nil || rows.last == 0 || t.isOut) {
+		t.emit(state{p.ending(gone), max(p.now, t.since+1)})
+	}
 }
 
 // take takes a token from a bucket that holds up to burst, and gains one in each interval.

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file compiles an alarm for the current schema of its table, and describes its events.
@@ -29,13 +30,20 @@ const (
 type rule struct {
 	meta.Alarm
 	timing
-	reader      *reader
-	when, until *expr.Expr
-	fields      []int // the indexes of its fields in reader.inputs
+	reader       *reader
+	watchedSince int64 // rows that were stored before this time give only the present state
 
-	whenResults, untilResults *sql.Values // for the current batch; nil until sample needs them
-	values                    []sql.Value // the buffer of sample
+	when, until *expr.Expr
+	scope       *expr.Expr // the result of scopeOf, or nil
+	fields      []int      // the indexes of its fields in reader.inputs
+	timed       int        // the index in reader.timed of the field that SILENT watches, or -1
+
+	results results     // for the current batch; zero until sample needs them
+	values  []sql.Value // the buffer of sample
 }
+
+// results has the values of the expressions of a rule for a batch.
+type results struct{ when, until, scope *sql.Values }
 
 func invalid(format string, args ...any) error {
 	return meta.Errorf(errcode.Invalid, "Invalid parameters: "+format, args...)
@@ -47,22 +55,70 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &rule{Alarm: a, reader: r, timing: timing{delay: int64(q.For), silent: q.When == nil}}
+	u := &rule{Alarm: a, reader: r, timed: -1}
+	u.timing = timing{delay: int64(q.For), silent: q.When == nil, start: a.Created.UnixNano()}
+	if a.Replaced {
+		u.start = storedAt(a)
+	}
+	u.watchedSince = u.start
+	if a.Restored {
+		u.watchedSince = storedAt(a)
+	}
 
 	always := &sql.Literal{Value: sql.Bool(true)}
-	if u.when, err = u.compileCondition(cmp.Or[sql.Expr](q.When, always)); err != nil {
+	when := cmp.Or[sql.Expr](q.When, always)
+	if q.Field != "" {
+		when = &sql.IsNull{X: &sql.Ref{Name: q.Field}, Not: true}
+	}
+	if u.when, err = u.compileCondition(when); err != nil {
 		return nil, err
 	}
-	if len(u.fields) == 0 && !u.silent {
+
+	switch hasField := len(u.fields) > 0; {
+	case q.Field != "" && hasField:
+		u.timed = addOnce(&r.timed, u.fields[0])
+	case q.Field != "":
+		return nil, invalid("SILENT watches a field, but %s is a tag: see DESCRIBE %s", quoteName(q.Field), a.Table)
+	case !hasField && !u.silent:
 		return nil, invalid("WHEN %s reads no field of %s: compare a field, as in level > 90", sql.Brief(q.When), a.Table)
+	}
+
+	if scope := scopeOf(q.When, r.schema); scope != nil {
+		if u.scope, err = u.env().CompileCondition(scope, u.resolve); err != nil {
+			return nil, err
+		}
 	}
 	u.until, err = u.compileCondition(cmp.Or[sql.Expr](q.Until, always))
 	return u, err
 }
 
-func (u *rule) compileCondition(e sql.Expr) (*expr.Expr, error) {
+// scopeOf returns a condition on tags that a series must meet for condition to hold, or nil if any series may meet it.
+func scopeOf(condition sql.Expr, schema route.Schema) sql.Expr {
+	x, ok := condition.(*sql.Binary)
+	if !ok || x.Op != sql.OpAnd && x.Op != sql.OpOr {
+		if firstField(condition, schema) != "" {
+			return nil
+		}
+		return condition
+	}
+
+	left, right := scopeOf(x.X, schema), scopeOf(x.Y, schema)
+	switch {
+	case left != nil && right != nil:
+		return &sql.Binary{Op: x.Op, X: left, Y: right}
+	case x.Op == sql.OpAnd:
+		return cmp.Or(left, right)
+	}
+	return nil
+}
+
+func (u *rule) env() *expr.Env {
 	r := u.reader
-	env := &expr.Env{Time: sql.TimeContext{Zone: r.Zone}, Precision: r.precision, Memory: r.memory}
+	return &expr.Env{Time: sql.TimeContext{Zone: r.Zone}, Precision: r.precision, Memory: r.memory}
+}
+
+func (u *rule) compileCondition(e sql.Expr) (*expr.Expr, error) {
+	env := u.env()
 	x, err := env.Compile(e, u.resolve)
 	if err != nil {
 		return nil, err
@@ -92,7 +148,7 @@ func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
 	} else if in.tag >= 0 {
 		in.Column = r.tags[in.tag]
 	} else if ref.Name == "silent" {
-		return 0, sql.Column{}, invalid("SILENT takes no condition and needs FOR, as in WHEN SILENT FOR 15m: it watches all series")
+		return 0, sql.Column{}, invalid("SILENT takes no condition and needs FOR, as in WHEN level SILENT FOR 15m: it watches all series")
 	} else {
 		return 0, sql.Column{}, meta.Errorf(errcode.ColumnName, "Invalid column name: %s is no field or tag: see DESCRIBE %s", ref, u.Table)
 	}
@@ -115,32 +171,69 @@ func addOnce[T comparable](list *[]T, x T) int {
 // endedBefore returns the time up to which the last row of a series means that it had ended before the alarm began.
 func (u *rule) endedBefore() int64 {
 	if u.silent {
-		return u.Created.UnixNano() - max(u.delay, int64(lateness))
+		return u.Created.UnixNano() - max(u.delay, int64(window))
 	}
 	return u.Created.Add(-endedAfter).UnixNano()
 }
 
-// sample returns a row of the current batch.
-func (u *rule) sample(b *batch, row int) sample {
-	if u.whenResults == nil {
-		u.whenResults, u.untilResults = u.when.Eval(b.Batch), u.until.Eval(b.Batch)
+// initialState returns the state of a series without events. It is not watched until it has a row that is recent enough.
+func (u *rule) initialState() state { return state{retired, u.endedBefore()} }
+
+// sample returns a row of the current batch, and whether the tags of its series rule the condition out. The condition
+// is then unknown, because no value of the series has become good.
+func (u *rule) sample(b *batch, row int) (_ sample, isOut bool) {
+	if u.results.when == nil {
+		u.results = results{when: u.when.Eval(b.Batch), until: u.until.Eval(b.Batch)}
+		if u.scope != nil {
+			u.results.scope = u.scope.Eval(b.Batch)
+		}
 	}
 
 	u.values = u.values[:0]
 	for _, i := range u.fields {
 		u.values = append(u.values, b.Columns[i].Value(row))
 	}
-	return sample{at: b.times[row], when: isTrue(u.whenResults, row), until: isTrue(u.untilResults, row), values: u.values}
+	s := sample{at: b.times[row], values: u.values}
+	if u.timed >= 0 {
+		s.at = b.valueTimes[row*len(u.reader.timed)+u.timed]
+	}
+
+	if u.scope != nil && truthAt(u.results.scope, row) != holds {
+		return s, true
+	}
+	s.when, s.until = truthAt(u.results.when, row), truthAt(u.results.until, row)
+	return s, false
 }
 
-func isTrue(results *sql.Values, row int) bool {
-	return results.Ints[row] != 0 && !results.Nulls.Get(row)
+func truthAt(results *sql.Values, row int) truth {
+	switch {
+	case results.Nulls.Get(row):
+		return unknown
+	case results.Ints[row] == 0:
+		return fails
+	}
+	return holds
+}
+
+// isPartial reports whether a series has values in some fields of u, but not in all. One that has none is another kind
+// of device, and its first value would count.
+func (u *rule) isPartial(s *series) bool {
+	missing := 0
+	for _, i := range u.fields {
+		if s.values[i].IsNull() {
+			missing++
+		}
+	}
+	return missing > 0 && missing < len(u.fields)
 }
 
 // reading describes the cause of an event, such as "running=true, flow=0.2".
 func (u *rule) reading(cause sample) string {
 	if cause.at == 0 {
 		return "the series has no rows any more"
+	}
+	if u.silent && len(u.fields) > 0 {
+		return "last " + u.reader.inputs[u.fields[0]].Name + " at " + u.reader.formatTime(cause.at)
 	}
 	if u.silent {
 		return "last row at " + u.reader.formatTime(cause.at)
@@ -172,7 +265,7 @@ func (u *rule) trend(child string, at int64) string {
 	for _, i := range u.fields {
 		fields = append(fields, u.reader.inputs[i].Name)
 	}
-	if u.silent {
+	if len(fields) == 0 {
 		for _, c := range u.reader.schema.Columns[1:] {
 			fields = append(fields, c.Name)
 		}
@@ -187,32 +280,4 @@ func (u *rule) trend(child string, at int64) string {
 		"from":       {t.Add(-trendMargin).Format(time.RFC3339)},
 		"to":         {t.Add(trendMargin).Format(time.RFC3339)},
 	}.Encode()
-}
-
-// limitsOf returns the numbers with which a condition compares each column, for charts.
-func limitsOf(condition sql.Expr) map[string][]float64 {
-	limits := map[string][]float64{}
-	note := func(column, bound sql.Expr) {
-		ref, isColumn := column.(*sql.Ref)
-		literal, isLiteral := bound.(*sql.Literal)
-		if !isColumn || !isLiteral {
-			return
-		}
-		if number, ok := expr.Number(literal.Value); ok {
-			limits[ref.Name] = append(limits[ref.Name], number)
-		}
-	}
-
-	sql.Walk(condition, func(e sql.Expr) bool {
-		if x, ok := e.(*sql.Binary); ok && expr.IsComparison(x.Op) {
-			note(x.X, x.Y)
-			note(x.Y, x.X)
-		}
-		if x, ok := e.(*sql.Between); ok {
-			note(x.X, x.Low)
-			note(x.X, x.High)
-		}
-		return true
-	})
-	return limits
 }

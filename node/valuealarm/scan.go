@@ -36,6 +36,9 @@ type reader struct {
 	memory *alloc.Allocator
 	tags   []sql.Column // tbname, and then those of the schema
 	inputs []input      // the columns of a batch
+	timed  []int        // the indexes of the inputs that SILENT watches
+
+	series map[string]*series // as the last replay of each has left it
 }
 
 // An input is a field or tag that a condition reads.
@@ -50,6 +53,9 @@ type series struct {
 	tags   []sql.Value // as in reader.tags
 	values []sql.Value // as in reader.inputs; the last value of each
 	last   int64       // the time of its last row; zero if it has none
+
+	valueTimes []int64 // as in reader.timed; the time of the last value of each, or zero
+	firstNew   int64   // the time of its first row that no earlier pass has seen, or zero
 }
 
 // A batch holds samples. Those of one series are in time order.
@@ -57,6 +63,8 @@ type batch struct {
 	*expr.Batch
 	series []*series
 	times  []int64
+	// valueTimes has series.valueTimes of each row in turn.
+	valueTimes []int64
 	// settled means that each sample stands for all rows of its series before the scanned range.
 	settled bool
 }
@@ -68,43 +76,48 @@ func (s *Service) withReader(ctx context.Context, t table, use func(*reader) err
 	defer alloc.Recover(&err)
 
 	tags := append([]sql.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
-	r := &reader{Service: s, table: t, memory: alloc.From(ctx, allowance), tags: tags}
+	r := &reader{Service: s, table: t, memory: alloc.From(ctx, allowance), tags: tags, series: map[string]*series{}}
 	defer r.memory.Release()
 	return use(r)
 }
 
-// scan visits the last sample of each series before from, and then its samples from from to to, both inclusive.
-// filter is a condition on tags, or empty. No query is open while visit has a settled batch.
-func (r *reader) scan(ctx context.Context, filter string, from, to int64, visit func(*batch) error) error {
+// scan visits the last sample of each series before from, and then its samples from from to to, both inclusive. It returns
+// the series by name. filter is a condition on tags, or empty. No query is open while visit has a settled batch.
+func (r *reader) scan(ctx context.Context, filter string, from, to int64, visit func(*batch) error) (map[string]*series, error) {
 	all, err := r.seriesBefore(ctx, filter, from)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	var columns []sql.Column
-	for _, in := range r.inputs {
-		columns = append(columns, in.Column)
-	}
-	b := &batch{Batch: exec.NewBatch(r.memory, columns), settled: true}
+	b := r.newBatch()
+	b.settled = true
 	for _, s := range all {
 		if s.last == 0 {
 			continue
 		}
 		if err := b.add(s, visit); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if err := b.flush(visit); err != nil {
-		return err
+		return nil, err
 	}
 
 	b.settled = false
 	inRange := r.timeCondition(">=", from) + " AND " + r.timeCondition("<=", to)
 	err = r.eachRow(ctx, all, "%s", where(filter, inRange), func(s *series) error { return b.add(s, visit) })
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return b.flush(visit)
+	return all, b.flush(visit)
+}
+
+func (r *reader) newBatch() *batch {
+	var columns []sql.Column
+	for _, in := range r.inputs {
+		columns = append(columns, in.Column)
+	}
+	return &batch{Batch: exec.NewBatch(r.memory, columns)}
 }
 
 // add appends the current sample of s, and flushes a full batch.
@@ -114,6 +127,7 @@ func (b *batch) add(s *series, visit func(*batch) error) error {
 	}
 	b.series = append(b.series, s)
 	b.times = append(b.times, s.last)
+	b.valueTimes = append(b.valueTimes, s.valueTimes...)
 	b.Rows++
 
 	if b.Rows < batchRows {
@@ -128,7 +142,7 @@ func (b *batch) flush(visit func(*batch) error) error {
 	}
 	err := visit(b)
 	exec.Reset(b.Batch)
-	b.series, b.times = b.series[:0], b.times[:0]
+	b.series, b.times, b.valueTimes = b.series[:0], b.times[:0], b.valueTimes[:0]
 	return err
 }
 
@@ -143,6 +157,7 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[
 	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.name, where(filter))
 	err := r.query(ctx, statement, func(row []sql.Value) {
 		s := &series{name: row[0].Text, tags: slices.Clone(row), values: alloc.Make[sql.Value](r.memory, len(r.inputs))}
+		s.valueTimes = alloc.Make[int64](r.memory, len(r.timed))
 		for i, in := range r.inputs {
 			if in.tag != noTag {
 				s.values[i] = row[in.tag]
@@ -156,7 +171,29 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[
 	if err != nil {
 		return nil, err
 	}
-	return all, r.eachRow(ctx, all, "LAST(%s)", where(filter, r.timeCondition("<", t)), func(*series) error { return nil })
+
+	before := where(filter, r.timeCondition("<", t))
+	if err := r.eachRow(ctx, all, "LAST(%s)", before, func(*series) error { return nil }); err != nil {
+		return nil, err
+	}
+	return all, r.readValueTimes(ctx, all, before)
+}
+
+// readValueTimes corrects series.valueTimes after a query for the last values, which gives only the time of the last row.
+func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, where string) error {
+	for i, field := range r.timed {
+		statement := fmt.Sprintf("SELECT tbname, %s, LAST(%s) FROM %s %s PARTITION BY tbname",
+			quoteName(r.schema.Columns[0].Name), quoteName(r.inputs[field].Name), r.name, where)
+		err := r.query(ctx, statement, func(row []sql.Value) {
+			if s := all[row[0].Text]; s != nil && !row[2].IsNull() {
+				s.valueTimes[i] = row[1].Int * int64(r.precision.Unit())
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // eachRow selects the time and the fields of each series, each in the given format. It applies each row to its
@@ -186,8 +223,12 @@ func (r *reader) eachRow(ctx context.Context, all map[string]*series, format, wh
 
 			s.last = times.Ints[row] * unit
 			for i, field := range fields {
-				if !values[i].Nulls.Get(row) {
-					s.values[field] = values[i].Value(row)
+				if values[i].Nulls.Get(row) {
+					continue
+				}
+				s.values[field] = values[i].Value(row)
+				if timed := slices.Index(r.timed, field); timed >= 0 {
+					s.valueTimes[timed] = s.last
 				}
 			}
 			if err := visit(s); err != nil {
@@ -230,6 +271,15 @@ func where(conditions ...string) string {
 		return ""
 	}
 	return "WHERE " + strings.Join(conditions, " AND ")
+}
+
+// isIn returns the condition that a tag has one of some texts.
+func isIn(tag string, values []string) string {
+	quoted := make([]string, len(values))
+	for i, v := range values {
+		quoted[i] = text(v).SQL()
+	}
+	return tag + " IN (" + strings.Join(quoted, ", ") + ")"
 }
 
 func quoteName(name string) string { return (&sql.Ref{Name: name}).String() }

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -24,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file starts and stops the watchers of a host, and reports their failures.
@@ -34,6 +36,7 @@ var session = access.Session{User: meta.Root, Address: "alarms", Internal: true}
 // Host is the interface to the host on which a Service runs. Package node/host documents the methods.
 type Host interface {
 	View() *meta.View
+	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Refresh(ctx context.Context) (*meta.View, error)
 	Exec(ctx context.Context, c command.Command) error
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
@@ -66,12 +69,13 @@ type Service struct {
 
 	mu         sync.Mutex
 	failures   map[string]string // why each alarm's last pass has failed, or ""; only for those that this host evaluates
+	partial    map[string]int    // the result of countPartial for those alarms
 	lastQueued int64             // see uniqueNow
 }
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
 func New(c Config) *Service {
-	s := &Service{Config: c, uptimes: newUptimeQueue(), failures: map[string]string{}}
+	s := &Service{Config: c, uptimes: newUptimeQueue(), failures: map[string]string{}, partial: map[string]int{}}
 	query.Handle(c.Engine, &sql.CreateAlarm{}, s.runCreate)
 	query.Handle(c.Engine, &sql.DropAlarm{}, s.runDrop)
 	query.Handle(c.Engine, &sql.ClearAlarm{}, s.runClear)
@@ -120,9 +124,10 @@ func (s *Service) watchers() map[string]func(context.Context) {
 		byTable[a.Table] = append(byTable[a.Table], a)
 	}
 	wanted := map[string]func(context.Context){}
+	hasNotes := view.Level.Has(level.Sixth)
 	for _, alarms := range byTable {
-		wanted[fmt.Sprint(alarms)] = func(ctx context.Context) {
-			w := &watcher{Service: s, alarms: alarms, buckets: map[string]*rate.Bucket{}}
+		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) {
+			w := &watcher{Service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*rate.Bucket{}}
 			for _, a := range alarms {
 				w.buckets[a.Name] = &rate.Bucket{}
 			}
@@ -133,7 +138,7 @@ func (s *Service) watchers() map[string]func(context.Context) {
 }
 
 // report records the outcome of a pass for one alarm.
-func (s *Service) report(a meta.Alarm, err error) {
+func (s *Service) report(a meta.Alarm, partial int, err error) {
 	var reason string
 	if err != nil {
 		reason = sql.Truncate(err.Error(), textBytes)
@@ -141,7 +146,7 @@ func (s *Service) report(a meta.Alarm, err error) {
 
 	s.mu.Lock()
 	previous := s.failures[a.Name]
-	s.failures[a.Name] = reason
+	s.failures[a.Name], s.partial[a.Name] = reason, partial
 	s.mu.Unlock()
 
 	if reason != "" && previous == "" {
@@ -155,6 +160,7 @@ func (s *Service) forget(alarms []meta.Alarm) {
 	defer s.mu.Unlock()
 	for _, a := range alarms {
 		delete(s.failures, a.Name)
+		delete(s.partial, a.Name)
 	}
 }
 
@@ -164,7 +170,7 @@ func (s *Service) currentFailures() map[string]string {
 	return maps.Clone(s.failures)
 }
 
-// Findings returns the alarms that this host fails to evaluate (A4). It omits their errors, which may quote tables that
+// Findings returns the alarms that this host fails to evaluate (A5). It omits their errors, which may quote tables that
 // the reader of a finding must not see.
 func (s *Service) Findings() (found []alarm.Finding) {
 	failures := s.currentFailures()
@@ -175,14 +181,18 @@ func (s *Service) Findings() (found []alarm.Finding) {
 				Object:      "alarm " + a.Name,
 				Description: "it cannot be evaluated, so a wrong value in database " + a.Table.Database + " is not reported",
 				Action: "run SHOW ALARM RULES; remove the cause in its column error, " +
-					"or replace the alarm with DROP ALARM and CREATE ALARM",
+					"or change the alarm with CREATE OR REPLACE ALARM",
 			})
 		}
 	}
 	return found
 }
 
-const methodFailures rpc.JSON[rpc.None, map[string]string] = "valuealarm.failures"
+// These methods return the fields of the Service that evaluates. methodPartial needs level 6.
+const (
+	methodFailures rpc.JSON[rpc.None, map[string]string] = "valuealarm.failures"
+	methodPartial  rpc.JSON[rpc.None, map[string]int]    = "valuealarm.partial"
+)
 
 // Handlers returns the handlers for the calls of other hosts, by method name.
 func (s *Service) Handlers() rpc.Handlers {
@@ -193,7 +203,24 @@ func (s *Service) Handlers() rpc.Handlers {
 		}
 		return s.currentFailures(), nil
 	}))
+	handlers.Add(methodPartial.Serve(func(context.Context, id.Group, rpc.None) (map[string]int, error) {
+		if !s.Leads() {
+			return nil, &consensus.NotLeaderError{Group: id.Mnode}
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return maps.Clone(s.partial), nil
+	}))
+	handlers.Add(methodLate.Serve(s.serveLate))
 	return handlers
+}
+
+// ending returns p, a phase that ends an alarm. Before level 6, alerts know only the end normal.
+func (s *Service) ending(p phase) phase {
+	if !s.Host.View().Level.Has(level.Sixth) {
+		return normal
+	}
+	return p
 }
 
 // now returns the cluster's time in whole milliseconds, which every precision can express.

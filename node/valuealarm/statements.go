@@ -3,7 +3,6 @@ package valuealarm
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -32,23 +31,31 @@ import (
 // maxListed bounds the series in the result of a statement, and those that CLEAR ALARM selects.
 const maxListed = 10_000
 
-// runCreate stores an alarm, and lists the series that it ignores.
+// runCreate stores an alarm, and lists the series that it ignores and a warning, if there are any.
 func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlarm) (*query.Result, error) {
 	c.Release() // it runs statements
 	view, err := s.refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if !view.Level.Has(level.Fifth) {
-		return nil, mnode.RejectLevel(level.Fifth, view.Level).Error()
+	needed := level.Fifth
+	if q.OrReplace || q.Field != "" {
+		needed = level.Sixth
 	}
-	if _, exists := view.Alarm(q.Name); exists && q.IfNotExists {
+	if !view.Level.Has(needed) {
+		return nil, mnode.RejectLevel(needed, view.Level).Error()
+	}
+	old, exists := view.Alarm(q.Name)
+	if exists && q.IfNotExists {
 		return &query.Result{}, nil
 	}
 
 	a, err := s.definition(c.Session, *q)
 	if err != nil {
 		return nil, err
+	}
+	if exists {
+		a.Created = old.Created
 	}
 	ended, err := s.check(ctx, a, q)
 	if err != nil {
@@ -58,11 +65,38 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 		return nil, err
 	}
 
-	err = s.exec(ctx, c, command.CreateAlarm{Alarm: a, Account: s.limitedAccount(c.Session)})
-	if err != nil || ended.Rows == 0 {
-		return &query.Result{}, err
+	if view.Level.Has(level.Sixth) {
+		a.Stored = time.Unix(0, s.now()).UTC()
+		a.Restored = q.IfNotExists && q.Since != "" // tnode restore sends both
+	}
+	if err := s.exec(ctx, c, command.CreateAlarm{Alarm: a, Account: s.limitedAccount(c.Session), OrReplace: q.OrReplace}); err != nil {
+		return nil, err
+	}
+
+	if len(s.Targets()) == 0 {
+		ended = withWarning(ended, "no target gets the alerts of this alarm: see tnode help data/alarms")
+	}
+	if ended.Rows == 0 {
+		return &query.Result{}, nil
 	}
 	return query.ResultOf(ended), nil
+}
+
+// withWarning returns a list with the further column warning, which has a text in the first row. Without rows, the
+// result has only that column.
+func withWarning(list *route.Part, warning string) *route.Part {
+	if list.Rows == 0 {
+		list = route.NewPart(varchar("warning", textBytes))
+		list.AddRow(text(warning))
+		return list
+	}
+
+	result := route.NewPart(append(route.Declarations(list.Columns), varchar("warning", textBytes))...)
+	for _, row := range list.AllRows() {
+		result.AddRow(append(slices.Clone(row), text(warning))...)
+		warning = ""
+	}
+	return result
 }
 
 // definition returns the record for q. It does not depend on the session.
@@ -77,7 +111,7 @@ func (s *Service) definition(caller access.Session, q sql.CreateAlarm) (meta.Ala
 	}
 
 	q.Table.Database = caller.DatabaseOf(q.Table)
-	q.IfNotExists, q.Since = false, ""
+	q.IfNotExists, q.OrReplace, q.Since = false, false, ""
 	a := meta.Alarm{Name: q.Name, Table: q.Table, Created: time.Unix(0, created).UTC(), Text: meta.SQL(q.String())}
 	if len(a.Text) > sql.MaxAlarmBytes {
 		return a, invalid("CREATE ALARM has %d bytes, at most %d: split it into several alarms", len(a.Text), sql.MaxAlarmBytes)
@@ -108,7 +142,11 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 
 		all, err := r.seriesBefore(ctx, "", s.now()+int64(time.Millisecond))
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			if last := all[name].last; last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
+			last := all[name].last
+			if u.timed >= 0 {
+				last = all[name].valueTimes[u.timed]
+			}
+			if last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
 				ended.AddRow(clipped(r.label(all[name]), textBytes), listedTime(last))
 			}
 		}
@@ -130,7 +168,7 @@ func (s *Service) runDrop(ctx context.Context, c query.Call, q *sql.DropAlarm) (
 	if err := s.exec(ctx, c, command.DropAlarm{Name: a.Name, Account: s.limitedAccount(c.Session)}); err != nil {
 		return nil, err
 	}
-	if _, err := s.end(ctx, a, normal, "DROP ALARM by "+c.Session.User, func(string) bool { return true }); err != nil {
+	if _, err := s.end(ctx, a, s.ending(dropped), "DROP ALARM by "+c.Session.User, func(string) bool { return true }); err != nil {
 		return nil, fmt.Errorf("the alarm was dropped, but its history lacks the end: %w", err)
 	}
 	return &query.Result{}, nil
@@ -206,23 +244,26 @@ func (s *Service) labelsOf(ctx context.Context, t table, condition sql.Expr) (ma
 
 // end writes a change to p for the raised series of an alarm that match, and returns the changes.
 func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string, matches func(child string) bool) ([]change, error) {
-	n := &news{urgent: true}
+	var ends []change
 	now := s.now()
 	err := s.eachRaised(ctx, sourceIs(a.Table)+" AND alarm = "+text(a.Name).SQL(), func(c change) {
 		if c.isOf(a) && matches(c.child) {
 			c.state, c.reading = state{p, max(now, c.since+1)}, reason
-			n.ends = append(n.ends, c)
+			ends = append(ends, c)
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	rows := s.outboxRows(n)
-	for _, c := range n.ends {
-		rows = append(rows, c.row())
+	n := &news{urgent: true}
+	var history []ingest.TableRows
+	for _, c := range ends {
+		history = append(history, c.row())
+		c.phase = s.ending(c.phase)
+		n.reports = append(n.reports, report{change: c})
 	}
-	return n.ends, s.write(ctx, rows)
+	return ends, s.write(ctx, append(s.outboxRows(n), history...))
 }
 
 // eachRaised visits the start of each alarm that has not ended. filter is as for lastChanges.
@@ -230,7 +271,7 @@ func (s *Service) eachRaised(ctx context.Context, filter string, visit func(chan
 	if _, exists := s.Host.View().Database(meta.AlarmDatabase); !exists {
 		return nil
 	}
-	return s.lastChanges(ctx, filter, s.now()+int64(lateness), func(c change) { // another host's clock may be ahead
+	return s.lastChanges(ctx, filter, s.now()+int64(window), func(c change) { // another host's clock may be ahead
 		if c.phase == raised {
 			visit(c)
 		}
@@ -249,7 +290,7 @@ func (s *Service) authorize(ctx context.Context, caller access.Session, q sql.St
 	if !exists {
 		return a, errNoAlarm
 	}
-	if s.Access.UserOf(caller).Super { // even if the database is gone or read-only
+	if s.Access.UserOf(caller).Super { // even if the database is gone
 		return a, nil
 	}
 	return a, s.Access.Allow(ctx, caller, q, (&sql.CreateAlarm{Table: a.Table}).Permissions()...)
@@ -274,13 +315,14 @@ func (s *Service) readable(ctx context.Context, caller access.Session) (map[stri
 func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*query.Result, error) {
 	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("status", 16), varchar("error", textBytes),
 		varchar("sql", sql.MaxAlarmBytes), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
-		varchar("limits", 2*sql.MaxAlarmBytes), timeColumn("create_time"))
+		varchar("limits", 2*sql.MaxAlarmBytes), timeColumn("create_time"),
+		sql.Column{Name: "partial_series", Type: sql.TypeBigInt, Length: sql.TypeBigInt.Width()}, varchar("limit_terms", maxTermsBytes))
 	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
 		alarms, err := s.readable(ctx, c.Session)
 		if err != nil || len(alarms) == 0 {
 			return list, err
 		}
-		failures := s.leaderFailures(ctx)
+		failures, partial := s.leaderStates(ctx)
 
 		for _, name := range slices.Sorted(maps.Keys(alarms)) {
 			a := alarms[name]
@@ -288,30 +330,37 @@ func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*qu
 			if err != nil {
 				return nil, err
 			}
-			limits, _ := json.Marshal(limitsOf(q.When)) // cannot fail, because literals are finite
+			limits, terms := describeLimits(q.When)
 
 			status := "waiting"
 			if failure, evaluated := failures[name]; failure != "" {
 				status = "failing"
+			} else if partial[name] > 0 {
+				status = "partial"
 			} else if evaluated {
 				status = "ready"
 			}
 			list.AddRow(text(name), text(status), text(failures[name]), text(string(a.Text)),
-				text(a.Table.Database), text(a.Table.Name), text(string(limits)), listedTime(a.Created.UnixNano()))
+				text(a.Table.Database), text(a.Table.Name), text(limits), listedTime(a.Created.UnixNano()),
+				bigint(int64(partial[name])), text(terms))
 		}
 		return list, nil
 	})
 }
 
-// leaderFailures returns Service.failures of the host that evaluates, or nil if it does not respond promptly.
-func (s *Service) leaderFailures(ctx context.Context) map[string]string {
+// leaderStates returns Service.failures and Service.partial of the host that evaluates, or nil if it does not respond promptly.
+func (s *Service) leaderStates(ctx context.Context) (failures map[string]string, partial map[string]int) {
 	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
 	failures, err := methodFailures.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
+	if err == nil && s.Host.View().Level.Has(level.Sixth) {
+		partial, err = methodPartial.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
+	}
 	if err != nil {
 		s.Log.Debug("asking the master about alarms on values failed", "err", err) // the list then shows every alarm as waiting
+		return nil, nil
 	}
-	return failures
+	return failures, partial
 }
 
 // showActive lists the raised series that the caller may read, the newest first.

@@ -9,6 +9,9 @@ import (
 
 // This file compares the result of a replay with the history.
 
+// lateAlert is the age of an event at which its alert says that it is late.
+const lateAlert = time.Minute
+
 // A track follows one alarm of one series. A series that is normal and has no recent event needs none.
 type track struct {
 	machine
@@ -17,13 +20,23 @@ type track struct {
 
 	// These fields belong to the current pass.
 	rule     *rule
-	series   *series  // nil if the series has no rows
-	before   phase    // at the start of the replay
+	heldThen int64    // position.held at the end of the previous pass's settled time
+	isOut    bool     // the tags of the series rule the condition out
 	recorded []change // what the history has for the replayed time, in time order
+}
+
+// A report is a change for an alert.
+type report struct {
+	change
+	late  bool
+	ended int64 // the end of a trip that was over before its late start was found; otherwise zero
 }
 
 // corrections returns the changes that make the history equal to the replay (A1).
 func (t *track) corrections(child string) (changes []change) {
+	if len(t.events)+len(t.recorded) == 0 {
+		return nil
+	}
 	unmatched := map[int64]change{}
 	for _, c := range t.recorded {
 		unmatched[c.since] = c
@@ -42,49 +55,85 @@ func (t *track) corrections(child string) (changes []change) {
 	return changes
 }
 
-// news returns the changes that no alert has reported yet: a start, an end, or both in this order. It omits an event
-// whose time a late row has merely shifted.
-func (t *track) news(child string, now int64) (changes []change) {
-	wasRaised, isRaised := t.before == raised, t.phase == raised
-	newStarts := 0
-	for _, c := range t.recorded {
-		wasRaised = c.phase == raised
-		if wasRaised {
-			newStarts--
-		}
+// news returns what no alert has reported yet: the new trips, and then the present state if the last alert would
+// otherwise give the wrong one. A late trip that is over changes no state; at level 5 there are no such alerts.
+func (t *track) news(child string, now int64, hasPastTrips bool) (reports []report) {
+	toldRaised := t.wasRaised
+	add := func(c change) {
+		reports = append(reports, report{change: c, late: now-c.since > int64(lateAlert)})
 	}
-	for _, e := range t.events {
-		if e.phase == raised {
-			newStarts++
+
+	for _, i := range t.newTrips() {
+		add(t.describe(child, t.events[i]))
+		r := &reports[len(reports)-1]
+		if isOver := i+1 < len(t.events); isOver && r.late && hasPastTrips {
+			r.ended = t.events[i+1].since
+		} else {
+			toldRaised = true
 		}
 	}
 
-	starts := newStarts > 0 || isRaised && !wasRaised
-	if starts {
-		changes = append(changes, t.describeLast(child, raised, now))
+	if toldRaised != (t.phase == raised) {
+		add(t.describePresent(child, now))
 	}
-	if !isRaised && (wasRaised || starts) {
-		changes = append(changes, t.describeLast(child, normal, now))
-	}
-	return changes
+	return reports
 }
 
-// describeLast describes the last event that enters p. There is none if late rows have withdrawn the opposite one.
-func (t *track) describeLast(child string, p phase, now int64) change {
-	for _, e := range slices.Backward(t.events) {
-		if e.phase == p {
-			return t.describe(child, e)
+// newTrips returns the indexes of the starts in t.events whose trips the history lacks. A recorded trip stands for the
+// first one that it overlaps, because a late row may merely have shifted it.
+func (t *track) newTrips() (starts []int) {
+	var told []period
+	for i, c := range t.recorded {
+		if c.phase != raised {
+			continue
+		}
+		told = append(told, period{c.since, never})
+		if i+1 < len(t.recorded) {
+			told[len(told)-1].to = t.recorded[i+1].since
 		}
 	}
-	c := t.describe(child, event{state{p, now}, t.last})
+
+	for i, e := range t.events {
+		if e.phase != raised {
+			continue
+		}
+		for len(told) > 0 && told[0].to <= e.since {
+			told = told[1:]
+		}
+		isLast := i+1 == len(t.events)
+		if len(told) > 0 && (isLast || told[0].from < t.events[i+1].since) {
+			told = told[1:]
+		} else {
+			starts = append(starts, i)
+		}
+	}
+	return starts
+}
+
+// describePresent describes the event that has led to the present state. There is no new one if late rows have
+// withdrawn the opposite event.
+func (t *track) describePresent(child string, now int64) change {
+	if n := len(t.events); n > 0 {
+		last := t.events[n-1]
+		if !slices.ContainsFunc(t.recorded, func(c change) bool { return c.state == last.state }) {
+			return t.describe(child, last)
+		}
+	}
+
+	c := t.describe(child, event{state{t.phase, now}, t.last})
 	c.reading += " (this corrects the last alert)"
 	return c
 }
 
 func (t *track) describe(child string, e event) change {
 	u := t.rule
-	if t.series != nil {
-		t.label = u.reader.label(t.series)
+	if s := u.reader.series[child]; s != nil {
+		t.label = u.reader.label(s)
+	}
+
+	reading := u.reading(e.cause)
+	if t.isOut && e.phase == gone {
+		reading = "the condition no longer applies to its tags"
 	}
 	return change{
 		state:   e.state,
@@ -93,10 +142,14 @@ func (t *track) describe(child string, e event) change {
 		child:   child,
 		created: u.Created.UnixNano(),
 		series:  t.label,
-		reading: u.reading(e.cause),
+		reading: reading,
 		trend:   u.trend(child, e.since),
 	}
 }
 
 // isIdle reports whether a new track would do as well in the next pass.
-func (t *track) isIdle() bool { return t.settled.phase == normal && t.chatter.Debt(time.Now()) == 0 }
+func (t *track) isIdle() bool {
+	isUnused := t.settled.state == t.rule.initialState()
+	isCalm := t.settled.phase == normal && (t.settled.held == 0 || t.last.at == 0)
+	return (isUnused || isCalm) && t.chatter.Debt(time.Now()) == 0
+}

@@ -14,11 +14,17 @@ import (
 // checkForTypos returns an error for the mistakes in q that its text shows.
 func checkForTypos(q *sql.CreateAlarm, schema route.Schema) error {
 	if comparesWithNull(q.When) || comparesWithNull(q.Until) {
-		return invalid("a comparison with NULL is never true: use IS NULL or IS NOT NULL")
+		return invalid("a comparison with NULL is never true: to watch for a missing value, use WHEN level SILENT FOR 5m")
 	}
 	if field := cmp.Or(textComparedWithNumber(q.When, schema), textComparedWithNumber(q.Until, schema)); field != "" {
-		return invalid("%[1]s is a text field, but is compared with a number: compare it with a text in single quotes, "+
-			"or use CAST(%[1]s AS DOUBLE) if it holds numbers", quoteName(field))
+		return invalid("%s is a text field, but is compared with a number: compare it with a text in single quotes", quoteName(field))
+	}
+
+	// A backup has SINCE, and may hold an alarm of release 0.5.0.
+	isRestored := q.Since != "" && !q.OrReplace
+	if field := cmp.Or(testedForNull(q.When, schema), testedForNull(q.Until, schema)); field != "" && !isRestored {
+		return invalid("%[1]s keeps its last value when a NULL arrives, so IS NULL misses a broken sensor: "+
+			"use WHEN %[1]s SILENT FOR 5m", quoteName(field))
 	}
 	if q.Until == nil {
 		return nil
@@ -76,6 +82,20 @@ func comparesWithNull(condition sql.Expr) (found bool) {
 		return !found
 	})
 	return found
+}
+
+// testedForNull returns the first field that a condition tests with IS NULL, or "". The condition may be nil.
+func testedForNull(condition sql.Expr, schema route.Schema) (name string) {
+	sql.Walk(condition, func(e sql.Expr) bool {
+		if x, ok := e.(*sql.IsNull); ok && !x.Not {
+			name = cmp.Or(name, firstField(x.X, schema))
+		}
+		if x, ok := e.(*sql.Call); ok && x.Name == "isnull" {
+			name = cmp.Or(name, firstField(x, schema))
+		}
+		return true
+	})
+	return name
 }
 
 // textComparedWithNumber returns the first text field that a condition compares with a number, or "". It ignores tags,

@@ -31,7 +31,7 @@ func newUptimeQueue() *uptimeQueue {
 }
 
 // add queues the current period of a table. If a write has just failed, it returns that error: events cannot be stored either.
-func (q *uptimeQueue) add(t sql.TableName, p period) error {
+func (q *uptimeQueue) add(t sql.TableName, p uptime) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.pending[t] = uptimeRow(t, p)

@@ -30,7 +30,7 @@ func TestUptimesShareWrites(t *testing.T) {
 
 		for i := range time.Minute / minRest * tables {
 			name := sql.TableName{Database: "d", Name: fmt.Sprint("t", int(i%tables))}
-			if err := q.add(name, period{1, time.Now().UnixNano()}); err != nil {
+			if err := q.add(name, uptime{period: period{1, time.Now().UnixNano()}}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(minRest / tables)
@@ -47,7 +47,7 @@ func TestUptimesShareWrites(t *testing.T) {
 	})
 }
 
-// A failed write fails the next passes (A4), but not those of a later leadership.
+// A failed write fails the next passes (A5), but not those of a later leadership.
 func TestFailedUptimeWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, failure := newUptimeQueue(), errors.New("disk full")
@@ -60,7 +60,7 @@ func TestFailedUptimeWrite(t *testing.T) {
 			want  error
 		}{{0, nil}, {minRest, failure}, {maxRest, failure}, {time.Hour, nil}} {
 			time.Sleep(c.pause)
-			if err := q.add(sql.TableName{Name: "t"}, period{1, 2}); !errors.Is(err, c.want) {
+			if err := q.add(sql.TableName{Name: "t"}, uptime{period: period{1, 2}}); !errors.Is(err, c.want) {
 				t.Errorf("after %v: got %v, want %v", c.pause, err, c.want)
 			}
 		}

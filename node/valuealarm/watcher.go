@@ -1,22 +1,26 @@
 package valuealarm
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
 )
 
 // This file decides when the passes over a table run, and where they start.
 
 const (
-	// lateness is how long after its time a row still counts as if it had been punctual: the promised minute,
-	// and a margin for the duration of a pass.
-	lateness = 75 * time.Second
-	// maxCatchUp bounds the replay after a time in which no host has evaluated.
+	// window is how far back each pass replays all series: the age at which the vnodes note a row as late, and a margin
+	// for their clocks.
+	window = apply.LateAfter + 15*time.Second
+	// maxCatchUp bounds the window after a time in which no host has evaluated. The rest becomes a debt.
 	maxCatchUp = 10 * time.Minute
 
 	// After a pass, a watcher rests restFactor times as long as it took, multiplied by the number of watchers.
@@ -32,15 +36,31 @@ const (
 // A watcher evaluates the alarms of one table. It belongs to the goroutine of run.
 type watcher struct {
 	*Service
-	alarms  []meta.Alarm
-	buckets map[string]*rate.Bucket // limit the urgent alerts of each alarm
+	hasNotes bool // the cluster has level 6, so its vnodes note late rows
+	alarms   []meta.Alarm
+	buckets  map[string]*rate.Bucket // limit the urgent alerts of each alarm
 
 	// load sets these fields.
 	table
-	from    int64                        // the start of the next replay
+	from    int64                        // the start of the next window
 	tracks  map[string]map[string]*track // by child table and alarm; nil if load must run
 	outages []period
 	uptime  period // the current one, up to the end of the last pass
+
+	passedAt   int64 // the time of the last pass
+	upgradedAt int64 // the end of the last evaluation without notes, or zero
+
+	cursors   map[id.Group]hlc.Timestamp // up to which the notes were read; nil until the first pass
+	checked   int64                      // the same as one time for all vgroups
+	noted     debts                      // for the changes that the vnodes have noted
+	doubted   debts                      // for the time that the notes do not cover
+	owedSince int64                      // the rows that were stored before this time have left no debt
+	hurries   bool                       // the next pass should follow soon
+
+	// These fields outlast a load, but not a failover.
+	senders        map[string]*sender // by child table; nil until the first pass
+	lateness       int64              // of the table; it stands in for that of a sender without deliveries
+	measuringSince int64              // the time of the first pass
 }
 
 // run runs passes until ctx ends.
@@ -54,10 +74,13 @@ func (w *watcher) run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			w.tracks = nil // a write may or may not have happened
 			for _, a := range w.alarms {
-				w.report(a, err)
+				w.report(a, 0, err)
 			}
 		}
 		rest = min(max(time.Since(began)*restFactor*time.Duration(w.watching.Load()), minRest), maxRest)
+		if w.hurries && err == nil {
+			rest = minRest
+		}
 	}
 }
 
@@ -71,12 +94,12 @@ func (w *watcher) runPass(ctx context.Context) error {
 	}
 
 	return w.withReader(ctx, w.table, func(r *reader) error {
-		p := &pass{watcher: w, reader: r, now: now, rules: map[string]*rule{}}
+		p := &pass{watcher: w, reader: r, now: now, rules: map[string]*rule{}, revised: map[string]int64{}}
 		return p.run(ctx)
 	})
 }
 
-// load derives the state of w from the history (A2).
+// load derives the state of w from the history (A3).
 func (w *watcher) load(ctx context.Context, now int64) (err error) {
 	if w.table, err = w.openTable(ctx, w.alarms[0].Table); err != nil {
 		return err
@@ -84,11 +107,15 @@ func (w *watcher) load(ctx context.Context, now int64) (err error) {
 	if err := w.createHistory(ctx); err != nil {
 		return err
 	}
+	if err := w.addColumns(ctx); err != nil {
+		return err
+	}
 	if err := w.loadUptime(ctx, now); err != nil {
 		return err
 	}
 
 	w.tracks = map[string]map[string]*track{}
+	w.cursors, w.noted, w.doubted = nil, debts{}, debts{}
 	return w.lastChanges(ctx, sourceIs(w.name), w.from, func(c change) {
 		if c.phase != normal && slices.ContainsFunc(w.alarms, c.isOf) {
 			w.addTrack(c.child, c.alarm, c.series, c.state)
@@ -96,37 +123,66 @@ func (w *watcher) load(ctx context.Context, now int64) (err error) {
 	})
 }
 
-// loadUptime sets w.uptime and w.outages, and lets the replay continue where the last watcher has stopped.
+// loadUptime lets the passes continue where the last watcher has stopped.
 func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 	uptimes, err := w.readUptimes(ctx, w.name, now)
 	if err != nil {
 		return err
 	}
 
-	var stopped int64
-	if len(uptimes) > 0 {
-		stopped = min(uptimes[len(uptimes)-1].to, now)
+	var last uptime
+	w.outages = nil
+	for i, next := range uptimes {
+		if i > 0 {
+			w.outages = append(w.outages, period{last.to, next.from})
+		}
+		last = next
+		last.to = min(last.to, now)
+		if last.checked == 0 {
+			w.upgradedAt = last.to
+		}
 	}
-	earliest := max(now-int64(maxCatchUp), w.alarms[0].Created.UnixNano())
-	w.from = min(max(stopped, earliest), now) - int64(lateness)
+
+	switch {
+	case now-last.to >= int64(minOutage):
+		w.uptime = period{from: now}
+		if len(uptimes) > 0 {
+			w.outages = append(w.outages, period{last.to, now})
+		}
+	case w.hasNotes && last.checked == 0: // the old row must stay as it is, because it gives upgradedAt
+		w.uptime = period{from: max(last.to, last.from+1)}
+	default:
+		w.uptime = last.period
+	}
+
+	// No alarm needs the rows that were stored before it.
+	firstStored := now
+	for _, a := range w.alarms {
+		firstStored = min(firstStored, storedAt(a))
+	}
+	w.checked = min(max(cmp.Or(last.checked, last.to), firstStored), now)
+	w.from = max(w.checked, now-int64(maxCatchUp)) - int64(window)
 	w.from -= w.from % int64(time.Millisecond)
 
-	if now-stopped >= int64(minOutage) {
-		uptimes = append(uptimes, period{from: now})
-	}
-	w.uptime = uptimes[len(uptimes)-1]
-	w.outages = nil
-	for i, next := range uptimes[1:] {
-		w.outages = append(w.outages, period{uptimes[i].to, next.from})
+	if w.senders == nil {
+		w.passedAt, w.lateness = max(last.to, firstStored), last.lateness
 	}
 	return nil
+}
+
+// storedAt returns when the present definition of an alarm was stored, as far as that is known.
+func storedAt(a meta.Alarm) int64 {
+	if a.Stored.IsZero() {
+		return a.Created.UnixNano()
+	}
+	return a.Stored.UnixNano()
 }
 
 func (w *watcher) addTrack(child, alarm, label string, start state) *track {
 	if w.tracks[child] == nil {
 		w.tracks[child] = map[string]*track{}
 	}
-	t := &track{machine: machine{settled: start}, label: label}
+	t := &track{machine: machine{settled: position{state: start}}, label: label}
 	w.tracks[child][alarm] = t
 	return t
 }

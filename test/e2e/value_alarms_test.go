@@ -82,6 +82,11 @@ func aged(line string, age time.Duration) string {
 	return fmt.Sprint(line, " ", time.Now().Add(-age).UnixNano())
 }
 
+// sinceYesterday returns the clause with which an alarm counts aged rows.
+func sinceYesterday() string {
+	return " SINCE '" + time.Now().Add(-24*time.Hour).Format(time.RFC3339) + "'"
+}
+
 // matchingAlerts returns the number of alerts that have all the words, and the text of all alerts.
 func (s *alarmSite) matchingAlerts(words ...string) (n int, all string) {
 	s.mu.Lock()
@@ -133,7 +138,7 @@ func TestValueAlarmSurvivesFailover(t *testing.T) {
 	s.write(aged("tanks,tank=north level=40", time.Hour), aged("tanks,tank=south level=40", time.Hour))
 	s.write(aged("pumps,pump=1 trip=f", time.Hour))
 	s.query("CREATE ALARM tank_full ON plant.tanks WHEN level > 90 FOR 10m UNTIL level < 85")
-	s.query("CREATE ALARM tripped ON plant.pumps WHEN trip")
+	s.query("CREATE ALARM tripped ON plant.pumps WHEN trip" + sinceYesterday())
 	due := time.Now().Add(25 * time.Second)
 	s.write(fmt.Sprint("tanks,tank=north level=97 ", due.Add(-10*time.Minute).UnixNano()), aged("tanks,tank=north level=96", 5*time.Minute))
 	s.write(aged("tanks,tank=south level=93", 2*time.Second), "tanks,tank=south level=60")
@@ -182,7 +187,7 @@ func TestSilenceExcludesOutage(t *testing.T) {
 	s.query("CLEAR ALARM dead_probe WHERE tank = 'south'")
 	expect.Equal(t, len(s.query("SHOW VALUE ALARMS").Data), 1)
 	s.query("CLEAR ALARM dead_probe WHERE tank = 'north'")
-	s.awaitAlert("cleared: dead_probe tank=north", "CLEAR ALARM by root")
+	s.awaitAlert("retired: dead_probe tank=north", "CLEAR ALARM by root")
 	expect.Equal(t, s.history("dead_probe"), "tank=north raised; tank=north retired")
 	expect.Equal(t, len(s.query("SHOW VALUE ALARMS").Data), 0)
 }
@@ -217,8 +222,9 @@ func TestValueAlarms(t *testing.T) {
 
 	guide := strings.Split(strings.TrimSuffix(strings.Join(docs.Blocks(t, "guides/data/alarms.md", "sql"), ""), ";\n"), ";")
 	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query(guide[0]), "ignored_series")), "[tank=gone]")
-	s.query(guide[1])
+	s.query(guide[1] + sinceYesterday())
 	s.query(guide[2])
+	s.query(guide[3])
 	s.awaitAlert("raised: tank_full tank=north", "level=94.2")
 	s.awaitAlert("raised: runs_dry area=north, pump=1", "running=true, flow=0.5")
 
@@ -257,14 +263,14 @@ func TestValueAlarms(t *testing.T) {
 		}
 	})
 
-	s.query("CREATE ALARM advised ON plant.tanks WHEN CAST(state AS DOUBLE) > 5 OR state = 'bad'")
+	s.query("CREATE ALARM advised ON plant.tanks WHEN state = 'bad'")
 	s.query("DROP ALARM advised")
 
 	// The rest of the guide.
-	for _, statement := range guide[3:] {
+	for _, statement := range guide[4:] {
 		s.query(statement)
 	}
-	expect.Equal(t, s.history("tank_full"), "tank=north raised; tank=north cleared")
+	expect.Equal(t, s.history("tank_full"), "tank=north raised; tank=north dropped")
 
 	// A late row disproves an alarm.
 	disproof := aged("pumps,area=north,pump=3 flow=7", 2*time.Second)
@@ -274,13 +280,8 @@ func TestValueAlarms(t *testing.T) {
 	s.awaitAlert("cleared: runs_dry area=north, pump=3", "corrects")
 	expect.Equal(t, s.history("runs_dry"), "area=north, pump=1 raised; area=north, pump=3 withdrawn")
 
-	// A trip counts if it is a minute late, but not in an older backlog.
-	s.write("motors,motor=late trip=f", "motors,motor=backlog trip=f")
+	s.write("motors,motor=calm trip=f")
 	s.query("CREATE ALARM tripped ON plant.motors WHEN trip")
-	s.write(aged("motors,motor=backlog trip=t", 10*time.Minute), aged("motors,motor=backlog trip=f", 9*time.Minute))
-	s.write(aged("motors,motor=late trip=t", time.Minute), aged("motors,motor=late trip=f", 59*time.Second))
-	s.awaitAlert("cleared: tripped motor=late")
-	expect.Equal(t, s.history("tripped"), "motor=late raised; motor=late cleared")
 
 	// Hundreds of series make one alert, or two if a pass has seen a part of the write.
 	var flood []string
@@ -300,7 +301,7 @@ func TestValueAlarms(t *testing.T) {
 	}
 	s.query("ALTER STABLE plant.pumps DROP COLUMN flow")
 	await(t, "the alarm", func() bool { return strings.Contains(programs.ActiveAlarms(t, s.Client), "VALUE_ALARM_FAILING") })
-	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW ALARM RULES"), "status")), "[ready failing ready]")
+	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW ALARM RULES"), "status")), "[ready ready failing ready]")
 	s.write(aged("pumps,area=north,pump=4 running=t,flow=0.25", 31*time.Second))
 	s.awaitAlert("raised: runs_dry", "flow=0.25")
 	s.expectAlerts(0, "gone")
@@ -331,8 +332,7 @@ func TestChatteringSeriesIsLimited(t *testing.T) {
 	s.awaitAlert("combines", "loose")
 }
 
-// The guide changes a limit by dropping the alarm and creating it again.
-func TestReplacedAlarmStartsAfresh(t *testing.T) {
+func TestRecreatedAlarmStartsAfresh(t *testing.T) {
 	t.Parallel()
 	s := startAlarmSite(t, 1)
 	s.write(aged("tanks,tank=north level=92", time.Hour))

@@ -1,11 +1,13 @@
 package model
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,15 +17,72 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
-// This file compares the history of alarms on values with a direct calculation, millisecond by millisecond. Rows are
-// written in real time, up to a minute late, while the master is killed again and again. -for sets the length of the run.
+// This file compares the history of alarms on values with a direct calculation, second by second. Each series has its
+// own kind of delivery, and a backlog of some hours. Meanwhile the master is killed again and again, and sometimes both
+// hosts are restarted. -for sets the length of the run.
 
 const (
-	alarmSeries   = 8
 	failoverEvery = 25 * time.Second
-	// maxRowAge leaves the rest of the promised minute to a write that waits for a failover.
-	maxRowAge = 50 * time.Second
+	backlogAge    = 3 * time.Hour
+	backlogRows   = 300
 )
+
+// A delivery is how the rows of a series arrive.
+type delivery struct {
+	offset  time.Duration // of its clock
+	jitter  time.Duration // half of its rows are late by up to this time
+	batches time.Duration // the interval at which it sends
+	order   string        // of the parts of its backlog
+}
+
+var deliveries = []delivery{
+	{order: "oldest first"},
+	{order: "newest first"},
+	{jitter: 50 * time.Second, order: "shuffled"},
+	{jitter: 5 * time.Minute, order: "oldest first"},
+	{batches: 15 * time.Second, order: "newest first"},
+	{offset: -2 * time.Minute, order: "oldest first"},
+	{offset: -2 * time.Minute, batches: 10 * time.Second, order: "shuffled"},
+	{offset: maxClockLead, order: "shuffled"},
+}
+
+const maxClockLead = 5 * time.Second
+
+// A pumpRow has one field. Whole seconds make rows replace each other, and meet the end of a FOR exactly.
+type pumpRow struct {
+	second int64
+	field  string
+	value  int
+}
+
+func randomPumpRow(random *rand.Rand, second int64) pumpRow {
+	if random.IntN(3) == 0 {
+		return pumpRow{second, "running", random.IntN(2)}
+	}
+	return pumpRow{second, "flow", random.IntN(10)}
+}
+
+// randomBacklog returns rows from first to last in parts. Some are seconds apart, and others minutes.
+func randomBacklog(random *rand.Rand, first, last int64, order string) [][]pumpRow {
+	var rows []pumpRow
+	for len(rows) < backlogRows {
+		second := first + random.Int64N(last-first-60)
+		for range 1 + random.IntN(10) {
+			second += random.Int64N(6)
+			rows = append(rows, randomPumpRow(random, second))
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b pumpRow) int { return cmp.Compare(a.second, b.second) })
+
+	parts := slices.Collect(slices.Chunk(rows, backlogRows/10))
+	switch order {
+	case "newest first":
+		slices.Reverse(parts)
+	case "shuffled":
+		random.Shuffle(len(parts), func(i, j int) { parts[i], parts[j] = parts[j], parts[i] })
+	}
+	return parts
+}
 
 // pumpState has the last value of each field.
 type pumpState struct{ running, flow int }
@@ -31,29 +90,29 @@ type pumpState struct{ running, flow int }
 // A modelAlarm is a CREATE ALARM with its conditions in Go.
 type modelAlarm struct {
 	clauses     string
-	delayMillis int64
+	delay       int64 // in seconds
 	when, until func(pumpState) bool
 }
 
 var modelAlarms = map[string]modelAlarm{
 	"trip": {"flow > 7", 0, func(s pumpState) bool { return s.flow > 7 }, func(s pumpState) bool { return s.flow <= 7 }},
 	"high": {
-		"flow > 4 FOR 6s UNTIL flow < 2", 6000,
+		"flow > 4 FOR 6s UNTIL flow < 2", 6,
 		func(s pumpState) bool { return s.flow > 4 }, func(s pumpState) bool { return s.flow < 2 },
 	},
 	"dry": {
-		"running AND flow < 6 FOR 3s", 3000,
+		"running AND flow < 6 FOR 3s", 3,
 		func(s pumpState) bool { return s.running == 1 && s.flow < 6 }, func(s pumpState) bool { return s.running == 0 || s.flow >= 6 },
 	},
 	"slow": { // longer than a pass replays
-		"flow > 0 FOR 90s", 90_000, func(s pumpState) bool { return s.flow > 0 }, func(s pumpState) bool { return s.flow == 0 },
+		"flow > 0 FOR 90s", 90, func(s pumpState) bool { return s.flow > 0 }, func(s pumpState) bool { return s.flow == 0 },
 	},
 }
 
-// events returns the starts and ends of a for one series, whose fields map times to values.
+// events returns the starts and ends of a for one series, whose fields map seconds to values.
 func (a modelAlarm) events(running, flow map[int64]int, from, to int64) (events []string) {
 	var s pumpState
-	var heldMillis int64
+	var held int64
 	raised := false
 	for t := from; t <= to; t++ {
 		if v, ok := running[t]; ok {
@@ -63,11 +122,11 @@ func (a modelAlarm) events(running, flow map[int64]int, from, to int64) (events 
 			s.flow = v
 		}
 
-		heldMillis++
+		held++
 		if !a.when(s) {
-			heldMillis = 0
+			held = 0
 		}
-		if !raised && heldMillis > a.delayMillis {
+		if !raised && held > a.delay {
 			raised = true
 			events = append(events, fmt.Sprint(t, " raised"))
 		} else if raised && a.until(s) {
@@ -78,7 +137,26 @@ func (a modelAlarm) events(running, flow map[int64]int, from, to int64) (events 
 	return events
 }
 
-var alarmRunLength = flag.Duration("for", 40*time.Second, "how long TestAlarmHistory writes rows")
+// silenceLimit is the FOR of the alarm quiet, in seconds. Outages lengthen it, so only its events before the run are compared.
+const silenceLimit = 200
+
+// silences returns the starts and ends of the alarm quiet for one series.
+func silences(flow map[int64]int, from, to int64) (events []string) {
+	last := from
+	for t := from; t <= to; t++ {
+		if _, ok := flow[t]; ok {
+			if t > last+silenceLimit {
+				events = append(events, fmt.Sprint(t, " cleared"))
+			}
+			last = t
+		} else if t == last+silenceLimit {
+			events = append(events, fmt.Sprint(t, " raised"))
+		}
+	}
+	return events
+}
+
+var alarmRunLength = flag.Duration("for", 50*time.Second, "how long TestAlarmHistory writes rows")
 
 func TestAlarmHistory(t *testing.T) {
 	t.Parallel()
@@ -89,62 +167,105 @@ func TestAlarmHistory(t *testing.T) {
 	exec := func(format string, args ...any) { programs.Query(t, c.Client, fmt.Sprintf(format, args...)) }
 	exec("CREATE DATABASE d REPLICA 2 VGROUPS 2")
 	exec("CREATE STABLE d.pumps (ts TIMESTAMP, running BOOL, flow INT) TAGS (n INT)")
-	first := time.Now().Add(-time.Minute).UnixMilli()
+
 	fields := map[string]map[int64]int{} // by series and field
-	for n := range alarmSeries {
-		exec("INSERT INTO d.p%d USING d.pumps TAGS (%[1]d) VALUES (%d, false, 0)", n, first)
-		fields[fmt.Sprint(n, "running")], fields[fmt.Sprint(n, "flow")] = map[int64]int{}, map[int64]int{}
-	}
-	for name, a := range modelAlarms {
-		exec("CREATE ALARM %s ON d.pumps WHEN %s", name, a.clauses)
+	send := func(n int, rows []pumpRow) {
+		values := map[string]string{}
+		for _, r := range rows {
+			values[r.field] += fmt.Sprintf("(%d, %d)", r.second*1000, r.value)
+			fields[fmt.Sprint(n, r.field)][r.second] = r.value
+		}
+		for _, field := range slices.Sorted(maps.Keys(values)) {
+			exec("INSERT INTO d.p%d (ts, %s) VALUES %s", n, field, values[field])
+		}
 	}
 
-	// Each row has one field. Whole seconds make rows replace each other, and meet the end of a FOR exactly.
+	began := time.Now().Unix()
+	first := began - int64(backlogAge.Seconds())
+	backlogs, buffers := make([][][]pumpRow, len(deliveries)), make([][]pumpRow, len(deliveries))
+	for n, d := range deliveries {
+		exec("CREATE TABLE d.p%d USING d.pumps TAGS (%[1]d)", n)
+		fields[fmt.Sprint(n, "running")], fields[fmt.Sprint(n, "flow")] = map[int64]int{}, map[int64]int{}
+		send(n, []pumpRow{{first, "running", 0}, {first, "flow", 0}})
+		backlogs[n] = randomBacklog(random, first+1, began+int64(min(d.offset, 0).Seconds()), d.order)
+	}
+	since := time.Unix(first-1, 0).Format(time.RFC3339)
+	for name, a := range modelAlarms {
+		exec("CREATE ALARM %s ON d.pumps WHEN %s SINCE '%s'", name, a.clauses, since)
+	}
+	exec("CREATE ALARM quiet ON d.pumps WHEN flow SILENT FOR %ds SINCE '%s'", silenceLimit, since)
+
 	var killed *programs.Process
 	failovers, nextFault := 0, time.Now().Add(failoverEvery/2)
+	sentAt := make([]time.Time, len(deliveries))
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		n, field, value := random.IntN(1+random.IntN(alarmSeries)), "flow", random.IntN(10)
-		if random.IntN(3) == 0 {
-			field, value = "running", random.IntN(2)
+		n := random.IntN(len(deliveries))
+		d := deliveries[n]
+		age := time.Duration(random.IntN(2)) * time.Duration(random.Int64N(int64(d.jitter)+1))
+		buffers[n] = append(buffers[n], randomPumpRow(random, time.Now().Add(d.offset-age).Unix()))
+		if time.Since(sentAt[n]) >= d.batches {
+			send(n, buffers[n])
+			buffers[n], sentAt[n] = nil, time.Now()
 		}
-		age := time.Duration(random.IntN(2)) * time.Duration(random.Int64N(int64(maxRowAge)))
-		ts := time.Now().Add(-age).Truncate(time.Second).UnixMilli()
-		exec("INSERT INTO d.p%d (ts, %s) VALUES (%d, %d)", n, field, ts, value)
-		fields[fmt.Sprint(n, field)][ts] = value
 
-		if time.Now().Before(nextFault) {
-			continue
-		}
-		if killed == nil {
+		// A part of a backlog directly precedes each fault.
+		isFault := time.Now().After(nextFault)
+		if isFault && killed == nil {
 			c.AwaitHealthy()
+		}
+		if len(backlogs[n]) > 0 && (isFault || random.IntN(int(length/(8*time.Second))+1) == 0) {
+			send(n, backlogs[n][0])
+			backlogs[n] = backlogs[n][1:]
+		}
+
+		switch {
+		case !isFault:
+			continue
+		case killed != nil:
+			killed.Start()
+			killed = nil
+		case failovers%3 == 1: // a graceful stop flushes, so the notes of late rows are lost
+			for _, h := range c.Hosts {
+				h.Stop()
+			}
+			for _, h := range c.Hosts {
+				h.Start()
+			}
+			c.AwaitHealthy()
+			failovers++
+		default:
 			killed = c.Hosts[slices.Index(programs.Column(t, programs.Query(t, c.Client, "SHOW MNODES"), "role"), "master")]
 			killed.StopWith(syscall.SIGKILL)
 			failovers++
-		} else {
-			killed.Start()
-			killed = nil
 		}
 		nextFault = time.Now().Add(failoverEvery / 2)
 	}
 
-	last := time.Now().UnixMilli()
+	// A last row confirms each FOR, which might otherwise wait for its sender.
+	last := time.Now().Add(maxClockLead).Unix()
 	want := map[string]bool{}
-	for name, a := range modelAlarms {
-		for n := range alarmSeries {
-			for _, e := range a.events(fields[fmt.Sprint(n, "running")], fields[fmt.Sprint(n, "flow")], first, last) {
+	for n := range deliveries {
+		send(n, slices.Concat(slices.Concat(backlogs[n]...), buffers[n], []pumpRow{{last + 1, "flow", 0}}))
+		running, flow := fields[fmt.Sprint(n, "running")], fields[fmt.Sprint(n, "flow")]
+		events := map[string][]string{"quiet": silences(flow, first, began)}
+		for name, a := range modelAlarms {
+			events[name] = a.events(running, flow, first, last)
+		}
+		for name, list := range events {
+			for _, e := range list {
 				want[fmt.Sprintf("%s p%d %s", name, n, e)] = true
 			}
 		}
 	}
 
 	history := "SELECT alarm, child, CAST(ts AS BIGINT), state FROM alarm_log.history " +
-		fmt.Sprint("WHERE state <> 'withdrawn' AND ts <= ", last*1e6)
+		fmt.Sprintf("WHERE state <> 'withdrawn' AND ts <= %d AND (alarm <> 'quiet' OR ts <= %d)", last*1e9, began*1e9)
 	programs.AwaitAfter(t, 30*time.Second, "the history equals the calculation", func() (bool, string) {
 		rows, missing := programs.Query(t, c.Client, history), maps.Clone(want)
 		var extra []string
 		for i := range rows.Data {
 			ns, _ := rows.Int(i, 2)
-			e := fmt.Sprint(rows.Text(i, 0), " ", rows.Text(i, 1), " ", ns/1e6, " ", rows.Text(i, 3))
+			e := fmt.Sprint(rows.Text(i, 0), " ", rows.Text(i, 1), " ", strconv.FormatFloat(float64(ns/1e6)/1e3, 'f', -1, 64), " ", rows.Text(i, 3))
 			if !missing[e] {
 				extra = append(extra, e)
 			}

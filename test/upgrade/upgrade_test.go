@@ -41,6 +41,7 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("pipe accounts", func(t *testing.T) { upgradePipeAccounts(t, before, now) })
 	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
 	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
+	t.Run("alarms on values", func(t *testing.T) { upgradeAlarms(t, before, now) })
 	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
 	t.Run("omitted rows, relay first", func(t *testing.T) { upgradeOmittedRows(t, before, now, true) })
 	t.Run("omitted rows, sink first", func(t *testing.T) { upgradeOmittedRows(t, before, now, false) })

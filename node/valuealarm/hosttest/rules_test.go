@@ -1,0 +1,109 @@
+package hosttest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+)
+
+func TestOnlyGoodValuesClear(t *testing.T) {
+	s := startSite(t, 1)
+	const days = 5 * 24 * time.Hour
+	s.write(s.ago(days, "pumps,area=a,pump=dry running=true"), "pumps,area=a,pump=dry flow=0",
+		s.ago(days, "pumps,area=a,pump=good running=true"), "pumps,area=a,pump=good flow=30",
+		s.ago(days, "pumps,area=a,pump=standing running=true,flow=0"), "pumps,area=b,pump=other flow=0", "pumps,area=a,pump=meter kw=1")
+	s.Exec("CREATE ALARM runs_dry ON plant.pumps WHEN running AND flow < 1 AND area = 'a'")
+	s.awaitPass()
+	s.expectSubjects("raised: runs_dry area=a, pump=dry and 1 more")
+	expect.Equal(t, s.Column("SHOW ALARM RULES", "status")[0], "ready")
+
+	s.Exec("ALTER DATABASE plant KEEP 4d")
+	s.AwaitCells("SELECT running FROM plant.pumps WHERE running", "")
+	s.awaitPass()
+	s.restart()
+	s.awaitPass()
+	s.expectSubjects("gone: runs_dry area=a, pump=standing")
+	s.expectActive("area=a, pump=dry")
+	expect.Equal(t, s.Column("SHOW ALARM RULES", "status")[0], "partial")
+	expect.Equal(t, s.Column("SHOW ALARM RULES", "partial_series")[0], "2")
+
+	s.Exec("DROP ALARM runs_dry")
+	s.AwaitCells("SELECT ts FROM alarm_log.outbox WHERE sent = false", "")
+	s.expectSubjects("dropped: runs_dry area=a, pump=dry")
+	s.expectHistory("area=a, pump=dry", "raised now, dropped now")
+	s.expectHistory("area=a, pump=standing", "raised now, gone now")
+}
+
+func TestDroppedSeriesIsGone(t *testing.T) {
+	s := startSite(t, 1)
+	s.Exec("CREATE STABLE plant.tanks (ts TIMESTAMP, level INT) TAGS (n INT)", "INSERT INTO plant.t USING plant.tanks TAGS (1) VALUES (NOW, 95)",
+		"CREATE ALARM full ON plant.tanks WHEN level > 90")
+	s.awaitPass()
+	s.Exec("DROP TABLE plant.t")
+	s.awaitPass()
+	s.Exec("UNDROP TABLE plant.t")
+	s.awaitPass()
+	s.expectSubjects("raised: full t, n=1", "gone: full t, n=1", "raised: full t, n=1")
+	s.expectHistory("t, n=1", "raised now, gone now, raised now")
+}
+
+func TestReplaceKeepsWhatIsActive(t *testing.T) {
+	s := startSite(t, 1)
+	s.write("tanks,tank=94 level=94", "tanks,tank=91 level=91", s.ago(10*time.Minute, "wells,well=east depth=7"))
+	s.Exec("CREATE OR REPLACE ALARM full ON plant.tanks WHEN level > 90")
+	s.create("no_signal ON plant.wells WHEN SILENT FOR 20s")
+	s.expectActive("tank=91", "tank=94", "well=east")
+	s.alerts = nil
+
+	s.Exec("CREATE OR REPLACE ALARM full ON plant.tanks WHEN level > 92", "CREATE OR REPLACE ALARM no_signal ON plant.wells WHEN SILENT FOR 1h")
+	s.awaitPass()
+	s.restart()
+	s.awaitPass()
+	s.expectSubjects("cleared: full tank=91")
+	s.expectActive("tank=94", "well=east")
+	s.expectHistory("tank=91", "raised now, cleared now")
+
+	testhost.CheckRejected(t, s.Client, "CREATE OR REPLACE ALARM full ON plant.wells WHEN depth > 1", errcode.Invalid, "another table")
+	testhost.CheckRejected(t, s.Client, "CREATE ALARM full ON plant.tanks WHEN level > 1", errcode.Invalid, "OR REPLACE")
+}
+
+func TestSilentField(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(time.Hour, "silos,silo=broken level=55,temp=18"), s.ago(2*time.Minute, "silos,silo=broken temp=18"),
+		s.ago(2*time.Minute, "silos,silo=good level=55"), s.ago(time.Hour, "silos,silo=without temp=18"), "silos,silo=broken temp=19")
+	s.create("dead ON plant.silos WHEN level SILENT FOR 5m")
+	text := s.expectSubjects("raised: dead silo=broken (late)")
+	expect.Equal(t, strings.Contains(text, "last level at "+s.began.Add(-time.Hour).Format("2006-01-02 15:04:05")), true, text)
+
+	ignored := s.Column("CREATE ALARM new ON plant.silos WHEN level SILENT FOR 30m", "ignored_series")
+	expect.Equal(t, fmt.Sprint(ignored), "[silo=broken]")
+
+	s.write("silos,silo=broken temp=20")
+	s.awaitPass()
+	s.expectSubjects()
+	s.write("silos,silo=broken level=54")
+	s.awaitPass()
+	s.expectSubjects("cleared: dead silo=broken")
+}
+
+func TestCreateChecksAndWarns(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t)
+	c.Exec("CREATE DATABASE plant", "CREATE STABLE plant.silos (ts TIMESTAMP, level DOUBLE, note VARCHAR(9)) TAGS (silo INT)")
+	const create = "CREATE ALARM a ON plant.silos WHEN "
+	for condition, words := range map[string]string{
+		"level IS NULL FOR 5s": "level SILENT FOR", "ISNULL(level)": "level SILENT FOR", "level > 1 UNTIL note IS NULL": "note SILENT FOR",
+		"level = NULL": "SILENT FOR", "silo SILENT FOR 5m": "is a tag",
+	} {
+		testhost.CheckRejected(t, c.Client, create+condition, errcode.Invalid, words)
+	}
+
+	c.Exec("CREATE ALARM restored ON plant.silos WHEN level IS NULL SINCE '2026-01-01'")
+	warning := c.Column(create+"level > 1 AND silo IS NULL AND note IS NOT NULL", "warning")
+	expect.Equal(t, strings.Contains(fmt.Sprint(warning), "no target"), true, warning)
+}

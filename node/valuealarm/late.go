@@ -1,0 +1,339 @@
+package valuealarm
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file finds the series whose rows have changed before the window, and replays them from there (A1).
+// The vnodes take the notes; see vnode/apply/late_rows.go.
+
+const (
+	// maxAge is how late a row may be: the promised day, and a margin for the wait until its replay.
+	maxAge = 24*time.Hour + 30*time.Minute
+
+	// A pass starts no further replay of old rows after it has spent replayBudget on them, so that punctual alerts stay prompt.
+	replayBudget = 2 * time.Second
+	// maxReplaySpan limits the sum of the times that one query reads of its series. That is a million rows at 1 Hz.
+	maxReplaySpan = 1e6 * time.Second
+
+	// latePageTables is how many tables one call of methodLate examines.
+	latePageTables = 10_000
+	// maxDebtArrivals limits debt.arrivals. The oldest are merged.
+	maxDebtArrivals = 32
+)
+
+// A debt is a replay that a series needs.
+type debt struct {
+	from     int64
+	arrivals []arrival
+	checked  int64 // watcher.checked when the debt arose
+}
+
+// An arrival is an apply.Arrival in nanoseconds.
+type arrival struct {
+	at   int64
+	rows period
+}
+
+// debts holds the debts of a table by child table.
+type debts map[string]*debt
+
+// add extends the debt of a series back to from.
+func (all debts) add(child string, from, checked int64) *debt {
+	if all[child] == nil {
+		all[child] = &debt{from: from, checked: checked}
+	}
+	d := all[child]
+	d.from = min(d.from, from)
+	return d
+}
+
+func (d *debt) note(a arrival) {
+	d.arrivals = append(d.arrivals, a)
+	if len(d.arrivals) > maxDebtArrivals {
+		oldest, next := d.arrivals[0].rows, &d.arrivals[1].rows
+		*next = period{min(oldest.from, next.from), max(oldest.to, next.to)}
+		d.arrivals = d.arrivals[1:]
+	}
+}
+
+const methodLate rpc.JSON[lateRequest, latePage] = "valuealarm.late"
+
+// lateRequest has the arguments of apply.LiveView.LateRows. The method needs level 6.
+type lateRequest struct {
+	Table               string // a super table, or any other table
+	From                string // the first child table
+	After, RevisedAfter hlc.Timestamp
+}
+
+type latePage struct {
+	apply.LateRows
+	Next string // the From of the next page, or empty
+}
+
+func (s *Service) serveLate(ctx context.Context, g id.Group, r lateRequest) (page latePage, _ error) {
+	v, ok := s.Host.Vnode(g)
+	if !ok {
+		return page, consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return page, err
+	}
+	view, release, err := v.View()
+	if err != nil {
+		return page, err
+	}
+	defer release()
+
+	var tables []*catalog.Table
+	if t := view.Catalog().Table(r.Table); t != nil {
+		tables = append(tables, t)
+	} else if stable := view.Catalog().Stable(r.Table); stable != nil {
+		for t := range view.Catalog().SelectChildren(stable, catalog.Selection{From: r.From}) {
+			if len(tables) == latePageTables {
+				page.Next = t.Name
+				break
+			}
+			tables = append(tables, t)
+		}
+	}
+	page.LateRows = view.LateRows(tables, r.After, r.RevisedAfter)
+	return page, nil
+}
+
+// collectDebts asks the vgroups what has changed, and sets p.revised. It must run after the window was read: a row
+// that arrived in between would otherwise count there, without the rest of its backlog.
+func (p *pass) collectDebts(ctx context.Context) error {
+	ctx, cancel := p.Engine.WithMaxWait(ctx)
+	defer cancel()
+	db, err := p.Router.Database(ctx, p.name.Database)
+	if err != nil {
+		return err
+	}
+	p.keptFrom = p.now - min(db.Options.KeepMinutes, maxKeepMinutes)*int64(time.Minute)
+
+	// Even punctual rows are unchecked if no host has evaluated for a long time.
+	if unchecked := p.checked - int64(window); unchecked < p.from-int64(time.Millisecond) && p.cursors == nil {
+		for child := range p.reader.series {
+			p.doubted.add(child, unchecked, p.checked)
+		}
+	}
+
+	revisedAfter := p.from - 1
+	for _, all := range []debts{p.noted, p.doubted} {
+		for _, d := range all {
+			revisedAfter = min(revisedAfter, max(d.from, 0))
+		}
+	}
+
+	groups := db.Groups
+	if !p.schema.Super {
+		groups = []id.Group{route.ShardOf(p.name.Name, db.Groups)}
+	}
+	cursors := map[id.Group]hlc.Timestamp{}
+	for _, g := range groups {
+		after, known := p.cursors[g]
+		if !known { // the margin is for writes that were in progress, and for the clock of the vgroup's leader
+			after = hlc.Timestamp(p.checked - int64(window-apply.LateAfter))
+		}
+		notes, err := p.fetchNotes(ctx, g, lateRequest{Table: p.name.Name, After: after, RevisedAfter: hlc.Timestamp(revisedAfter)})
+		if err != nil {
+			return err
+		}
+		cursors[g] = notes.Until
+
+		for _, t := range notes.Tables {
+			p.addDebt(t, known)
+		}
+		for child := range p.reader.series {
+			if !notes.Complete && route.ShardOf(child, db.Groups) == g {
+				p.doubted.add(child, 0, p.checked)
+			}
+		}
+	}
+	p.cursors = cursors
+	return nil
+}
+
+// maxKeepMinutes keeps a KEEP within the range of a time.Duration. No longer one concerns a replay.
+const maxKeepMinutes = 1000 * 24 * 60
+
+// fetchNotes joins the pages of one vgroup.
+func (p *pass) fetchNotes(ctx context.Context, g id.Group, r lateRequest) (apply.LateRows, error) {
+	all := apply.LateRows{Complete: true}
+	for {
+		page, err := methodLate.Call(ctx, p.Host.Forward, g, r)
+		if err != nil {
+			return all, err
+		}
+		p.reader.memory.Charge(int64(len(page.Tables)) * trackBytes)
+		all.Tables = append(all.Tables, page.Tables...)
+		all.Complete = all.Complete && page.Complete
+		all.Until = cmp.Or(all.Until, page.Until)
+
+		if page.Next == "" {
+			return all, nil
+		}
+		r.From = page.Next
+	}
+}
+
+// addDebt notes the replay that a series needs. isExact is false if an earlier watcher may have seen some of its arrivals.
+func (p *pass) addDebt(t apply.LateTable, isExact bool) {
+	revised := min(int64(t.Revised), p.now)
+	p.revised[t.Name] = revised
+	if revised >= p.from {
+		p.noted.add(t.Name, p.from, p.checked)
+	}
+
+	unit := int64(p.precision.Unit())
+	oldest, newest := (p.now-int64(maxAge))/unit, p.now/unit
+	for _, a := range t.Arrivals {
+		// Rows that were replayed and then deleted must not count as arrived, because that would withdraw their events.
+		isStale := !isExact && int64(a.At) < min(revised, p.checked)
+		isInRange := a.Span.To > oldest && a.Span.From <= newest
+		if isStale || !isInRange || int64(a.At) <= p.watchedSince {
+			continue
+		}
+		rows := period{max(a.Span.From, oldest) * unit, min(a.Span.To-1, newest) * unit}
+		p.noted.add(t.Name, min(rows.from, p.from), p.checked).note(arrival{int64(a.At), rows})
+	}
+}
+
+// payDebts replays series until its time is up. It returns the error of a replay that can be left to a later pass as
+// deferred, so that old rows that cannot be read do not stop the punctual alarms.
+func (p *pass) payDebts(ctx context.Context) (deferred, err error) {
+	isRevised := func(child string) bool { return p.revised[child] >= p.from }
+	var old []seriesGroup
+	for _, group := range groupByAge(p.startsOf(p.noted), p.now) {
+		switch {
+		case slices.ContainsFunc(group.names, isRevised): // the window has ignored the revision, so its result is wrong
+			if err := p.replayAgain(ctx, group, p.noted); err != nil {
+				return nil, err
+			}
+		case group.from >= p.now-int64(maxCatchUp): // a slow clock or a gateway is always this late, so it cannot wait
+			deferred = cmp.Or(deferred, p.replayAgain(ctx, group, p.noted))
+		default:
+			old = append(old, group)
+		}
+	}
+
+	deadline := time.Now().Add(replayBudget)
+	for _, group := range old {
+		if deferred != nil || time.Now().After(deadline) {
+			break
+		}
+		deferred = p.replayAgain(ctx, group, p.noted)
+	}
+
+	for i, group := range groupByAge(p.startsOf(p.doubted), p.now) {
+		if deferred != nil || i > 0 && time.Now().After(deadline) {
+			break
+		}
+		deferred = p.replayAgain(ctx, group, p.doubted)
+	}
+	return deferred, nil
+}
+
+// startsOf returns the time from which each debt needs a replay. It removes those for which nothing can change.
+func (p *pass) startsOf(all debts) map[string]int64 {
+	oldest, start, frozen := p.now-int64(maxAge), p.from, p.from
+	for _, u := range p.rules {
+		start, frozen = min(start, u.start), min(frozen, max(u.start, u.frozen))
+	}
+
+	starts := map[string]int64{}
+	for child, d := range all {
+		from := max(d.from, oldest, start)
+		if len(d.arrivals) == 0 {
+			from = max(from, frozen)
+		}
+		if noted := p.noted[child]; noted != nil && len(noted.arrivals) > 0 { // a second replay in this pass replaces the first
+			from = min(from, max(noted.from, oldest, start))
+		}
+
+		isInWindow := from >= p.from && p.revised[child] < p.from && len(d.arrivals) == 0
+		if isInWindow {
+			delete(all, child)
+		} else {
+			starts[child] = from
+		}
+	}
+	return starts
+}
+
+// replayAgain replaces the window's result for a group of series with a replay from further back, and notes that
+// in p.paid. After an error, the window's result stays.
+func (p *pass) replayAgain(ctx context.Context, group seriesGroup, all debts) (err error) {
+	before := map[string]map[string]*track{}
+	for _, child := range group.names {
+		before[child] = p.tracks[child]
+		delete(p.tracks, child)
+	}
+	defer func() {
+		if err != nil {
+			maps.Copy(p.tracks, before)
+		}
+	}()
+	defer alloc.Recover(&err)
+
+	r := &replay{pass: p, from: group.from, previous: before}
+	filter := sourceIs(p.name) + " AND " + isIn("child", group.names)
+	if err := p.lastChanges(ctx, filter, r.from, r.recall); err != nil {
+		return err
+	}
+	if err := r.run(ctx, filter, isIn("tbname", group.names)); err != nil {
+		return err
+	}
+
+	for _, child := range group.names {
+		p.paid = append(p.paid, payment{all, child})
+	}
+	return nil
+}
+
+// A payment is a debt whose replay has succeeded.
+type payment struct {
+	of    debts
+	child string
+}
+
+// A seriesGroup is some series that one query reads from the same time on, which is a whole number of milliseconds.
+type seriesGroup struct {
+	names []string
+	from  int64
+}
+
+// groupByAge divides series into groups that start at similar times, so that one series does not make a query read old
+// rows of all others. The groups that need the least time come first.
+func groupByAge(starts map[string]int64, now int64) (groups []seriesGroup) {
+	names := slices.SortedFunc(maps.Keys(starts), func(a, b string) int { return cmp.Compare(starts[b], starts[a]) })
+	for len(names) > 0 {
+		youngest := now - starts[names[0]]
+		n := 1
+		for ; n < min(len(names), batchRows); n++ {
+			age := now - starts[names[n]]
+			if age > youngest+youngest/4+int64(window) || age > int64(maxReplaySpan)/int64(n+1) {
+				break
+			}
+		}
+
+		from := starts[names[n-1]]
+		groups = append(groups, seriesGroup{names[:n], from - from%int64(time.Millisecond)})
+		names = names[n:]
+	}
+	return groups
+}

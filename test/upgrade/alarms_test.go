@@ -1,0 +1,66 @@
+package upgrade
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// upgradeAlarms checks that active alarms stay active, and that only a backlog after the upgrade adds to the history.
+func upgradeAlarms(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	a, b := c.Hosts[0], c.Hosts[1]
+	send := func(tank string, age time.Duration, level int) {
+		c.sendLines(a, "plant", fmt.Sprintf("tanks,tank=%s level=%d %d", tank, level, time.Now().Add(-age).UnixNano()))
+	}
+	awaitHistory := func(want string) {
+		t.Helper()
+		programs.AwaitAfter(t, time.Minute, "the history is "+want, func() (bool, string) {
+			rows := c.must("SELECT CONCAT(alarm, ' ', series, ' ', state) AS e FROM alarm_log.history ORDER BY alarm, series, ts")
+			got := strings.Join(programs.Column(t, rows, "e"), "; ")
+			return got == want, got
+		})
+	}
+	awaitReplay := func() {
+		t.Helper()
+		programs.AwaitCell(t, c.Client, fmt.Sprint("SELECT 'done' AS s FROM alarm_log.uptime WHERE checked > ", time.Now().UnixNano()), "s", "done")
+	}
+
+	c.must("CREATE DATABASE plant REPLICA 2 PRECISION 'ns'")
+	send("full", 5*time.Hour, 95)
+	send("missed", 20*time.Minute, 95)
+	send("missed", 15*time.Minute, 40)
+	since := " SINCE '" + time.Now().Add(-48*time.Hour).Format(time.RFC3339) + "'"
+	c.must("CREATE ALARM dead ON plant.tanks WHEN SILENT FOR 3h" + since)
+	c.must("CREATE ALARM high ON plant.tanks WHEN level > 90 OR level IS NULL FOR 1m" + since)
+	const active = "dead tank=full raised; high tank=full raised"
+	awaitHistory(active)
+
+	c.upgrade(c.Arbitrator, now)
+	c.upgrade(b, now)
+	_, err := programs.Dial(t, b).Query(t.Context(), "CREATE OR REPLACE ALARM high ON plant.tanks WHEN level > 91")
+	expect.Equal(t, strings.Contains(fmt.Sprint(err), "upgrade"), true, err)
+	c.upgrade(a, now)
+	c.awaitLevel(level.Newest)
+	awaitReplay()
+	awaitHistory(active)
+
+	send("missed", time.Hour, 95)
+	send("missed", 50*time.Minute, 40)
+	const withBacklog = active + "; high tank=missed raised; high tank=missed cleared"
+	awaitHistory(withBacklog)
+
+	// Without notes, the day is replayed.
+	a.Stop()
+	b.Stop()
+	a.Start()
+	b.Start()
+	c.awaitHealthy()
+	awaitReplay()
+	awaitHistory(withBacklog)
+}
