@@ -93,3 +93,60 @@ func TestSetLimit(t *testing.T) {
 	p.press("Drop: tanks_level")
 	p.expect("dialog", "Permission denied")
 }
+
+// A flood of one alarm must not hide another, whose limit is then changed while it is active.
+func TestChangeActiveLimit(t *testing.T) {
+	t.Parallel()
+	c := startWith(t, "CREATE DATABASE plant")
+	writeLines(t, c, "plant", "tanks,tank=north level=94\ntanks,tank=south level=91\npumps,pump=lacking flow=0")
+	programs.Query(t, c.Client, "CREATE ALARM tank_full ON plant.tanks WHEN level > 90 FOR 1s")
+	programs.Query(t, c.Client, "CREATE ALARM south_only ON plant.tanks WHEN level > 99 AND tank = 'south'")
+	programs.AwaitCell(t, c.Client, "SELECT COUNT(*) AS n FROM alarm_log.history", "n", "2")
+	for i := range 25 {
+		writeLines(t, c, "plant", fmt.Sprintf("pumps,pump=%d running=t,flow=0", i))
+	}
+	programs.Query(t, c.Client, "CREATE ALARM runs_dry ON plant.pumps WHEN running AND flow < 1")
+
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	p.expect(".value-alarms", "tank=north", "All 27 active alarms", "runs_dry is partial", "in 1 series")
+	p.expect("head title", "27 alarms – Serving")
+	p.capture("alarms-overview")
+	p.press("Query")
+	p.expect("#alarm-count", "27")
+
+	limitsOf := func(tank string) string {
+		return p.MustEval(`async (tank) => {
+			const [{ openSource, rows }, { loadAlarms }] = await Promise.all(['source', 'limits'].map((m) => import('/assets/trends/' + m + '.js')));
+			const { signal } = new AbortController();
+			const tables = (await rows("SELECT TAGS tbname FROM plant.tanks WHERE tank = '" + tank + "'", signal)).flat();
+			const chart = { field: 'level', tables, range: { from: 0, to: Date.now() } };
+			return (await loadAlarms(await openSource('plant', 'tanks', signal), chart, signal)).limits.map(({ value }) => value).join();
+		}`, tank).Str()
+	}
+	expect.Equal(t, limitsOf("north"), "90")
+	expect.Equal(t, limitsOf("south"), "99,90")
+
+	p.press("Alarms27")
+	p.expect(".alarm-active", "tank=north", "pump=0", "pump=24")
+	p.expect(".alarm-rules", "partial: 1")
+	p.capture("alarms-desktop")
+	change := func(limit, screenshot string) {
+		p.click("Change: tank_full")
+		p.MustElement("dialog input").MustSelectAllText().MustInput(limit)
+		expect.Equal(t, p.MustElement("dialog textarea").MustVisible(), true, "the statement is shown")
+		p.click("Save")
+		p.expect("dialog", "The rule is changed.", "no target")
+		p.capture(screenshot)
+		p.click("Close")
+		p.expect(".alarm-rules", "level > "+limit+" FOR 1s")
+	}
+	change("92", "alarms-change")
+	p.expect("head title", "26 alarms")
+	p.expect(".alarm-events", "cleared")
+
+	p.MustSetViewport(375, 700, 1, false)
+	change("93.5", "alarms-change-phone")
+	p.capture("alarms-phone")
+	events := programs.Query(t, c.Client, "SELECT CONCAT(series, ' ', state) AS e FROM alarm_log.history WHERE alarm = 'tank_full' ORDER BY series, ts")
+	expect.Equal(t, strings.Join(programs.Column(t, events, "e"), "; "), "tank=north raised; tank=south raised; tank=south cleared")
+}

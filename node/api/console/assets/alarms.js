@@ -1,15 +1,16 @@
-// This module presents the alarms on values: the overview's card, and the marks on the page of values.
-// trends/limits.js draws and sets them.
+// This module presents the alarms on values: their number, the overview's card, and the marks on the page of values.
+// alarmpage.js lists all of them, and trends/limits.js draws and sets them.
 
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
 import { parseView, viewHash } from './trends/view.js';
-import { badge, card, note, notice, table } from './widgets.js';
+import { badge, card, notice, table } from './widgets.js';
 
 export const historyDatabase = 'alarm_log';
 const pauseMs = 5000;
 const maxShownAlarms = 20;
+const maxListedAlarms = 10000; // by SHOW VALUE ALARMS
 
 /** Returns the rows of SHOW VALUE ALARMS. Each also has view, which is that of its chart. */
 export async function activeAlarms(signal) {
@@ -20,6 +21,20 @@ export async function activeAlarms(signal) {
 /** Reports whether an active alarm concerns a column of a child table. */
 export const concerns = (alarm, database, child, column) =>
   alarm.db_name === database && alarm.child === child && alarm.view.fields.includes(column);
+
+/**
+ * Calls show with the number of active alarms as a text, until signal is aborted. The text is empty if there are none, and "?" if
+ * the host cannot tell. Unlike poll, it continues while the tab is hidden, because its title is still visible.
+ */
+export async function watchAlarmCount(signal, show) {
+  while (!signal.aborted) {
+    const count = await api.execute('SHOW VALUE ALARMS').then(({ data }) => data.length, () => undefined);
+    if (signal.aborted) return;
+    if (count === undefined) show('?');
+    else show(count === 0 ? '' : `${format.number(count)}${count === maxListedAlarms ? '+' : ''}`);
+    await new Promise((resolve) => { setTimeout(resolve, pauseMs); });
+  }
+}
 
 /** Returns a card that keeps itself up to date until signal is aborted. It is hidden while there are no alarms on values. */
 export function valueAlarmCard(signal) {
@@ -41,13 +56,25 @@ export function valueAlarmCard(signal) {
 }
 
 function summary(rules, active) {
-  const unready = rules.filter((rule) => rule.status !== 'ready');
-  const calm = unready.length === 0 && html('p.row', null, badge('good', 'None is active'), `${format.count(rules.length, 'alarm')} defined.`);
+  const isCalm = rules.every((rule) => rule.status === 'ready');
+  const calm = isCalm && html('p.row', null, badge('good', 'None is active'), `${format.count(rules.length, 'alarm')} defined.`);
   return [
-    unready.slice(0, maxShownAlarms).map((rule) => notice('warn', html('b', null, rule.alarm), ' is not being evaluated. ', rule.error)),
-    active.length > 0 ? table(['Alarm', 'Series', 'Raised by', 'Since'], active.slice(0, maxShownAlarms).map(row)) : calm,
-    active.length > maxShownAlarms && note(`${active.length - maxShownAlarms} more are active. SHOW VALUE ALARMS lists them.`),
+    ruleNotices(rules),
+    active.length > 0 ? activeTable(active, maxShownAlarms) : calm,
+    active.length > maxShownAlarms && html('a', { href: '#alarms' }, `All ${format.number(active.length)} active alarms`),
   ];
+}
+
+/** Returns a warning for each of the first rules that may miss a wrong value. */
+export const ruleNotices = (rules) => rules.filter((rule) => rule.status !== 'ready').slice(0, maxShownAlarms).map((rule) =>
+  notice('warn', html('b', null, rule.alarm), rule.status === 'partial'
+    ? ` is partial: some of its fields have no value in ${format.number(rule.partial_series)} series, so it may miss a fault there.`
+    : ` is not being evaluated. ${rule.error}`));
+
+/** Returns a table of up to limit active alarms. The rules with the fewest come first, so that a flood of one hides no other. */
+export function activeTable(active, limit) {
+  const byRule = [...Map.groupBy(active, ({ alarm }) => alarm).values()].sort((a, b) => a.length - b.length);
+  return table(['Alarm', 'Series', 'Raised by', 'Since'], byRule.flat().slice(0, limit).map(row));
 }
 
 const row = ({ alarm, series, reading, since, view }) => [

@@ -3,6 +3,8 @@
 // A page is a function (root, signal). It fills the element root, and stops its own requests when
 // signal is aborted. It may return a function, which then receives each new status.
 
+import { alarmsPage } from './alarmpage.js';
+import { watchAlarmCount } from './alarms.js';
 import * as api from './api.js';
 import { dataPage } from './data.js';
 import { connectThemeButton, html, poll, update } from './dom.js';
@@ -19,10 +21,10 @@ import { valuesPage } from './values.js';
 import { notice } from './widgets.js';
 
 const pages = new Map([
-  ['#overview', overviewPage], ['#values', valuesPage], ['#trends', trendsPage], ['#history', historyPage], ['#data', dataPage],
-  ['#query', queryPage], ['#trash', trashPage], ['#operations', operationsPage],
+  ['#overview', overviewPage], ['#alarms', alarmsPage], ['#values', valuesPage], ['#trends', trendsPage], ['#history', historyPage],
+  ['#data', dataPage], ['#query', queryPage], ['#trash', trashPage], ['#operations', operationsPage],
 ]);
-const pagesWithoutStatus = ['#values', '#trends', '#query', '#trash'];
+const pagesWithoutStatus = ['#alarms', '#values', '#trends', '#query', '#trash'];
 const statusTimeoutMs = 4000;
 const minPauseMs = 2000;
 const pauseMsPerVgroup = 3;
@@ -30,6 +32,8 @@ const pauseMsPerVgroup = 3;
 const byId = (id) => document.getElementById(id);
 let pageLifetime = new AbortController();
 let lastStatus; // kept while the host does not answer
+let alarmCount = ''; // see watchAlarmCount
+let clusterTitle = 'tnode';
 
 /** Stops the current page, and shows the login form or the page that the URL names. */
 function navigate() {
@@ -48,7 +52,8 @@ function navigate() {
   if (!user) {
     lastStatus = undefined;
     showName();
-    document.title = 'tnode';
+    showAlarmCount('');
+    showTitle('tnode');
     byId('login').user.focus();
     return;
   }
@@ -57,6 +62,22 @@ function navigate() {
   for (const link of document.querySelectorAll('nav a')) link.setAttribute('aria-current', link.hash === hash ? 'page' : 'false');
   const { signal } = pageLifetime;
   watchStatus(hash, signal, pages.get(hash)(root, signal));
+  watchAlarmCount(signal, showAlarmCount);
+}
+
+/** Puts the number of active alarms on values into the navigation and the title. */
+function showAlarmCount(count) {
+  alarmCount = count;
+  byId('alarm-count').textContent = count;
+  byId('alarm-count').hidden = !count;
+  showTitle(clusterTitle);
+}
+
+/** Sets the title to a text about the cluster, after the number of active alarms on values. */
+function showTitle(text) {
+  clusterTitle = text;
+  const isKnown = alarmCount && alarmCount !== '?';
+  document.title = isKnown ? `${alarmCount} ${alarmCount === '1' ? 'alarm' : 'alarms'} – ${text}` : text;
 }
 
 /** Polls the status for the page with this hash, and keeps the banner up to date. */
@@ -91,7 +112,7 @@ function statusPauseMs() {
 /** Puts the state of the cluster into the title and, unless it is healthy, into the banner. */
 function showClusterState(status, hash) {
   const { tone, title, text } = present(status.health.serving);
-  document.title = [title, status.name, `dnode ${status.dnode}`].filter(Boolean).join(' – ');
+  showTitle([title, status.name, `dnode ${status.dnode}`].filter(Boolean).join(' – '));
   showName(status.name);
   byId('page').classList.remove('outdated');
   byId('page').hidden = false;
@@ -112,14 +133,14 @@ function showFailure(error, hash) {
   const needsStatus = !pagesWithoutStatus.includes(hash);
   byId('page').hidden = denied && needsStatus;
   if (denied) {
-    document.title = 'tnode';
+    showTitle('tnode');
     update(byId('banner'), needsStatus && notice('info',
       'This page needs an account with SYSINFO 1 and at least one grant. Root can give you both. You can still ',
       html('a', { href: '#trends' }, 'see trends'), ' and ', html('a', { href: '#query' }, 'run queries'), '.'));
     return;
   }
   const problem = error.unanswered ? 'This host is not answering' : 'This host cannot show the cluster';
-  document.title = lastStatus?.name ? `${problem} – ${lastStatus.name}` : problem;
+  showTitle(lastStatus?.name ? `${problem} – ${lastStatus.name}` : problem);
   update(byId('banner'), notice('bad',
     html('h2', null, problem),
     html('p', null, error.unanswered ? `Check ${location.host} and your connection to it. The console keeps trying.` : error.message),

@@ -5,20 +5,38 @@ import { activeAlarms, historyDatabase } from '../alarms.js';
 import { execute, query, quoteName, quoteString } from '../api.js';
 import { html, update } from '../dom.js';
 import { note, notice } from '../widgets.js';
-import { rows, timeLiteral, where } from './source.js';
+import { anyOf, rows, timeLiteral, where } from './source.js';
 import { parseView } from './view.js';
 
 const maxEvents = 5000;
 const maxNameLength = 64;
 const collectorTag = 'host'; // Telegraf's; an alarm that tests it misses the rows of a replaced gateway
 
-/** Returns the rows of SHOW ALARM RULES for a field. Each also has values, the numbers that it compares the field with. */
+/** Returns the rows of SHOW ALARM RULES for a field. Each also has values, the numbers that it compares the field with, and their terms. */
 async function rulesOf(source, field, signal) {
   const column = source.column(field);
   const isOnField = (rule) => column === field || rule.sql.includes(quoteString(field)); // all metrics share one column
   return (await query('SHOW ALARM RULES', signal))
     .filter((rule) => rule.db_name === source.database && rule.table_name === source.table && isOnField(rule))
-    .map((rule) => ({ ...rule, values: JSON.parse(rule.limits)[column] ?? [] }));
+    .map((rule) => ({ ...rule, values: JSON.parse(rule.limits)[column] ?? [], terms: JSON.parse(rule.limit_terms ?? '{}')[column] ?? [] }));
+}
+
+/** Returns the limits of the rules that apply to at least one of the child tables. */
+async function limitsOf(source, rules, tables, signal) {
+  const isTag = (name) => name === 'tbname' || source.hasTagColumn(name);
+  const limits = rules.flatMap((rule) => rule.values.map((value, i) => {
+    const onTags = (rule.terms[i] ?? []).filter((term) => term.reads.every(isTag));
+    return { value, label: rule.alarm, scope: onTags.map((term) => `(${term.sql})`).join(' AND ') };
+  }));
+
+  const applies = new Map([['', true]]);
+  const isDrawn = anyOf(tables.map((table) => `tbname = ${quoteString(table)}`));
+  for (const { scope } of limits) {
+    if (applies.has(scope)) continue;
+    const found = isDrawn ? await rows(`SELECT TAGS tbname FROM ${source.from} ${where(isDrawn, scope)} LIMIT 1`, signal) : [];
+    applies.set(scope, found.length > 0);
+  }
+  return limits.filter(({ scope }) => applies.get(scope));
 }
 
 /**
@@ -27,7 +45,7 @@ async function rulesOf(source, field, signal) {
  */
 export async function loadAlarms(source, { field, tables, range }, signal) {
   const rules = await rulesOf(source, field, signal);
-  const limits = rules.flatMap((rule) => rule.values.map((value) => ({ value, label: rule.alarm })));
+  const limits = await limitsOf(source, rules, tables, signal);
   if (rules.length === 0 || tables.length === 0) return { limits, periods: [] };
 
   let events;
@@ -103,9 +121,9 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
 
   async function run(text, success) {
     try {
-      const { column_meta: [[first]], data } = await execute(text);
-      const ignored = first === 'ignored_series' && ` It ignores ${data.length} series that ended long ago, such as ${data[0][0]}.`;
-      update(outcome, notice('good', success, ignored));
+      const { column_meta: columns, data } = await execute(text);
+      const ignored = columns[0][0] === 'ignored_series' && ` It ignores ${data.length} series that ended long ago, such as ${data[0][0]}.`;
+      update(outcome, notice('good', success, ignored), columns.at(-1)[0] === 'warning' && notice('warn', 'But ', data[0].at(-1)));
       onChange();
       await listExisting();
     } catch (error) {

@@ -150,6 +150,11 @@ class Source {
     return this.isSummary && this.#columns.includes(result) ? result : column;
   }
 
+  /** Reports whether a column is a tag. A key of a JSON tag is no column. */
+  hasTagColumn(name) {
+    return this.#tags.has(name);
+  }
+
   /** Returns the name of the column in which this summary counts the raw values of a field, or undefined. */
   countOf(field) {
     return this.#columns.find((name) => name === `_n_${field}`);

@@ -1,0 +1,107 @@
+// This module is the page of the alarms on values: all that are active, the rules, and the history.
+
+import { activeAlarms, activeTable, historyDatabase, ruleNotices } from './alarms.js';
+import { execute, query, quoteString } from './api.js';
+import { html, poll, refreshing, update } from './dom.js';
+import * as format from './format.js';
+import { parseView, viewHash } from './trends/view.js';
+import { badge, card, note, notice, table } from './widgets.js';
+
+const pauseMs = 5000;
+const maxEvents = 200;
+const statusTones = { ready: 'good', partial: 'warn', waiting: 'warn', failing: 'bad' };
+const stateTones = { raised: 'bad', cleared: 'good', gone: 'warn' };
+
+export function alarmsPage(root, signal) {
+  const [active, rules, events] = [html('div.stack'), html('div.stack'), html('div.stack')];
+  const chosen = html('select', { 'aria-label': 'History of', onchange: refresh });
+  const sections = { active: card('Active alarms', active), rules: card('Rules', rules), events: card('History', html('div', null, chosen), events) };
+  for (const [name, section] of Object.entries(sections)) section.classList.add(`alarm-${name}`);
+  root.append(...Object.values(sections));
+  poll(signal, () => pauseMs, refresh);
+
+  async function refresh() {
+    try {
+      const [listed, raised] = await refreshing(active, Promise.all([query('SHOW ALARM RULES'), activeAlarms()]));
+      update(active, ruleNotices(listed), raised.length > 0 ? activeTable(raised) : note('None is active.'));
+      update(rules, ruleTable(listed, raised, (rule) => openChangeDialog(rule, signal, refresh)));
+      update(chosen, html('option', { value: '' }, 'All alarms'), listed.map(({ alarm }) => html('option', { value: alarm }, alarm)));
+      update(events, listed.length > 0 ? await eventTable(chosen.value) : note('No alarm is defined.'));
+    } catch (error) {
+      update(active, notice('bad', 'Cannot list the alarms on values: ', error.message));
+    }
+  }
+}
+
+function ruleTable(rules, active, change) {
+  const raised = Map.groupBy(active, ({ alarm }) => alarm);
+  return table(['Alarm', 'Status', 'Active', 'Rule'], rules.map((rule) => [
+    rule.alarm,
+    badge(statusTones[rule.status], rule.status === 'partial' ? `partial: ${format.number(rule.partial_series)}` : rule.status),
+    format.number(raised.get(rule.alarm)?.length ?? 0),
+    html('div.rule', null, html('code', null, rule.sql),
+      // The statement is an attribute, so that update replaces the handler when the rule changes.
+      html('button', { 'aria-label': `Change: ${rule.alarm}`, 'data-sql': rule.sql, onclick: () => change(rule) }, 'Change')),
+  ]), 'No alarm is defined. To set one, open a chart in Trends and choose Limit.');
+}
+
+async function eventTable(alarm) {
+  let events;
+  try {
+    events = await query(`SELECT ts, alarm, series, state, reading, trend FROM ${historyDatabase}.history
+      ${alarm && `WHERE alarm = ${quoteString(alarm)}`} ORDER BY ts DESC LIMIT ${maxEvents}`);
+  } catch (error) {
+    return error.denied ? note(`The history needs READ on ${historyDatabase}.`) : notice('warn', 'Cannot read the history: ', error.message);
+  }
+  return [
+    table(['Time', 'Alarm', 'Series', 'Event', 'Values'], events.map((event) => [
+      format.time(event.ts),
+      event.alarm,
+      event.trend ? html('a', { href: viewHash(parseView(event.trend)) }, event.series) : event.series,
+      badge(stateTones[event.state] ?? 'info', event.state),
+      event.reading,
+    ]), 'There has been no event.'),
+    events.length === maxEvents && note(`These are the last ${maxEvents} events. ${historyDatabase}.history has all.`),
+  ];
+}
+
+// These parts of a statement are a text, a name in backquotes, or a comparison with a number or a FOR, which are captured.
+const ruleParts = /'(?:[^'\\]|\\.)*'|((?:UNTIL )?(?:`[^`]*`|\w+) (?:[<>]=?|=|<>|!=) |FOR )(-?\d[\d.]*(?:e[+-]?\d+)?[a-z]?)|`[^`]*`/g;
+
+/** Opens the dialog that changes the numbers of a rule. It calls onChange after a change. */
+function openChangeDialog(rule, signal, onChange) {
+  const fields = [...rule.sql.matchAll(ruleParts)].filter(([, label]) => label).map(([, label, value]) => {
+    const kind = label === 'FOR ' ? { type: 'text', pattern: '\\d+[smhd]', title: 'Such as 30s or 5m' } : { type: 'number', step: 'any' };
+    return html('label', null, html('span', null, label), html('input', { ...kind, value, required: true, oninput: showNumbers }));
+  });
+  const statement = html('textarea', { rows: 4, 'aria-label': 'Statement', spellcheck: 'false', autocapitalize: 'off' }, rule.sql);
+  const outcome = html('div.stack', { role: 'alert' });
+  const form = html('form.stack.limit', { onsubmit: replace },
+    html('h2', null, `Change ${rule.alarm}`),
+    note('The new rule applies from now on. An active alarm stays active until the new rule clears it.'),
+    fields, statement, outcome,
+    html('div.row', null, html('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), html('button.primary', null, 'Save')));
+  const dialog = html('dialog', { 'aria-label': 'Change an alarm', onclose: () => dialog.remove() }, form);
+
+  function showNumbers() {
+    const values = fields.map((field) => field.querySelector('input').value);
+    const changed = rule.sql.replace(ruleParts, (part, label) => (label ? label + values.shift() : part));
+    statement.value = changed.replace('CREATE ', 'CREATE OR REPLACE ');
+  }
+
+  async function replace(event) {
+    event.preventDefault();
+    try {
+      const { column_meta: columns, data } = await execute(statement.value);
+      update(outcome, notice('good', 'The rule is changed.'), columns.at(-1)[0] === 'warning' && notice('warn', 'But ', data[0].at(-1)));
+      onChange();
+    } catch (error) {
+      update(outcome, notice('bad', error.message, error.unanswered && ' The statement may have taken effect.'));
+    }
+  }
+
+  showNumbers();
+  signal.addEventListener('abort', () => dialog.close());
+  document.body.append(dialog);
+  dialog.showModal();
+}
