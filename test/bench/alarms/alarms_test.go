@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,9 +20,10 @@ import (
 )
 
 var (
-	window = flag.Duration("window", 0, "measure for this long with alarms, and again without them; 0 skips the benchmark")
+	window = flag.Duration("window", 0, "measure for this long without alarms, and again with them; 0 skips the benchmark")
 	tables = flag.Int("tables", 1, "the super tables among which the series and the alarms are divided")
 	every  = flag.Duration("every", 10*time.Second, "the interval between the rows of a series")
+	past   = flag.Duration("past-every", 10*time.Minute, "the same for the day of rows that is stored first")
 )
 
 const (
@@ -37,6 +39,7 @@ type site struct {
 
 	mu     sync.Mutex
 	delays []time.Duration
+	lateAt time.Time // of the alert about the backlog
 }
 
 func TestMeasure(t *testing.T) {
@@ -53,12 +56,22 @@ func TestMeasure(t *testing.T) {
 	for i := range *tables {
 		s.write(fmt.Sprintf("tanks%d,area=north,tank=%[1]d level=1,running=t", i))
 	}
+	began := time.Now()
+	for age := 24 * time.Hour; age > 0; age -= *past {
+		s.writeAll(began.Add(-age))
+	}
+	programs.Query(t, s.Client, "FLUSH DATABASE plant")
+	without := s.measure(func(int) {})
+
+	// Like restored alarms, these count late rows of the whole day, and do not replay the stored ones.
+	since := began.Add(-24 * time.Hour).Format(time.RFC3339)
 	for i := range alarmCount {
-		programs.Query(t, s.Client, fmt.Sprintf("CREATE ALARM a%d ON plant.tanks%d WHEN %s", i, i%*tables, clauses(i)))
+		const create = "CREATE ALARM IF NOT EXISTS a%d ON plant.tanks%d WHEN %s SINCE '%s'"
+		programs.Query(t, s.Client, fmt.Sprintf(create, i, i%*tables, clauses(i), since))
 	}
-	for age := 80 * time.Second; age > 0; age -= *every {
-		s.writeAll(time.Now().Add(-age))
-	}
+	programs.AwaitAfter(t, time.Minute, "the alarms are evaluated", func() (bool, string) {
+		return !slices.Contains(programs.Column(t, programs.Query(t, s.Client, "SHOW ALARM RULES"), "status"), "waiting"), ""
+	})
 
 	probes := 0
 	with := s.measure(func(round int) {
@@ -70,16 +83,18 @@ func TestMeasure(t *testing.T) {
 		return len(rows.Data) == probes, fmt.Sprint(len(rows.Data), " of ", probes)
 	})
 
-	for i := range alarmCount {
-		programs.Query(t, s.Client, fmt.Sprint("DROP ALARM a", i))
+	backlog := "this version ignores backlogs"
+	if programs.Query(t, s.Client, "SHOW ALARM RULES").Index("partial_series") >= 0 {
+		backlog = fmt.Sprintf("%.1f s", s.timeBacklog().Seconds())
 	}
-	without := s.measure(func(int) {})
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	slices.Sort(s.delays)
 	fmt.Printf("CPU seconds of both hosts in %s: %.2f without alarms, %.2f with them; that is %.1f%% of a core\n",
-		*window, without, with, 100*(with-without)/window.Seconds())
+		*window, without.cpuSeconds, with.cpuSeconds, 100*(with.cpuSeconds-without.cpuSeconds)/window.Seconds())
+	fmt.Printf("disk writes of both hosts: %.0f kB without alarms, %.0f kB with them\n", without.diskBytes/1000, with.diskBytes/1000)
+	fmt.Println("delay of a trip in a backlog of all series that meets a failover:", backlog)
 	fmt.Printf("delay of %d alerts: median %.1f s, longest %.1f s\n",
 		len(s.delays), s.delays[len(s.delays)/2].Seconds(), s.delays[len(s.delays)-1].Seconds())
 }
@@ -97,9 +112,36 @@ func clauses(i int) string {
 	return fmt.Sprintf("level > %d FOR 5m UNTIL level < 85", 100+i)
 }
 
-// measure writes for one window, and returns the CPU seconds of the hosts. It calls probe about every ten seconds.
-func (s *site) measure(probe func(round int)) float64 {
-	before, began := s.cpuSeconds(), time.Now()
+// timeBacklog sends five minutes of all series, an hour late, and kills the master. It returns the time from then to
+// the alert about a trip in the last of those rows.
+func (s *site) timeBacklog() time.Duration {
+	s.AwaitHealthy()
+	master := s.Hosts[slices.Index(programs.Column(s.T, programs.Query(s.T, s.Client, "SHOW MNODES"), "role"), "master")]
+	at := time.Now().Add(-time.Hour)
+	for age := 5 * time.Minute; age > 0; age -= *every {
+		s.writeAll(at.Add(-age))
+	}
+	const tank = "tanks0,area=north,tank=0"
+	s.write(fmt.Sprintf("%s level=-5 %d\n%[1]s level=5 %[3]d", tank, at.UnixNano(), at.Add(2*probeDelay).UnixNano()))
+	master.StopWith(syscall.SIGKILL)
+
+	killedAt := time.Now()
+	var delay time.Duration
+	programs.AwaitAfter(s.T, 5*time.Minute, "the alert about the backlog", func() (bool, string) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delay = s.lateAt.Sub(killedAt)
+		return !s.lateAt.IsZero(), ""
+	})
+	return delay
+}
+
+// A cost is what both hosts have used.
+type cost struct{ cpuSeconds, diskBytes float64 }
+
+// measure writes for one window, and returns its cost. It calls probe about every ten seconds.
+func (s *site) measure(probe func(round int)) cost {
+	before, began := s.used(), time.Now()
 	for round := range int(*window / *every) {
 		s.writeAll(time.Now())
 		if round%max(1, int(10*time.Second / *every)) == 0 {
@@ -107,16 +149,23 @@ func (s *site) measure(probe func(round int)) float64 {
 		}
 		time.Sleep(time.Until(began.Add(time.Duration(round+1) * *every)))
 	}
-	return s.cpuSeconds() - before
+	after := s.used()
+	return cost{after.cpuSeconds - before.cpuSeconds, after.diskBytes - before.diskBytes}
 }
 
-func (s *site) cpuSeconds() (sum float64) {
+func (s *site) used() (sum cost) {
 	for _, h := range s.Hosts {
 		used, err := rig.ProcessCPUTime(h.Cmd.Process.Pid)
 		if err != nil {
 			s.T.Fatal(err)
 		}
-		sum += used.Seconds()
+		sum.cpuSeconds += used.Seconds()
+
+		written, err := rig.StorageBytes(h.Cmd.Process.Pid)
+		if err != nil {
+			s.T.Fatal(err)
+		}
+		sum.diskBytes += float64(written)
 	}
 	return sum
 }
@@ -148,12 +197,18 @@ func (s *site) write(lines string) {
 // receive notes the delay of an alert. Its time is rounded down to a second, so the delay is up to a second too long.
 func (s *site) receive(_ http.ResponseWriter, r *http.Request) {
 	var alert struct {
-		State string
-		Since time.Time
+		State, Object string
+		Since         time.Time
 	}
-	if json.NewDecoder(r.Body).Decode(&alert) == nil && alert.State == "raised" {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+	if json.NewDecoder(r.Body).Decode(&alert) != nil || alert.State != "raised" {
+		return
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if strings.Contains(alert.Object, "past trip") {
+		s.lateAt = time.Now()
+	} else if strings.Contains(alert.Object, "probe") {
 		s.delays = append(s.delays, time.Since(alert.Since))
 	}
 }

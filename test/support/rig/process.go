@@ -169,6 +169,11 @@ func OutputBytes(pid int) (uint64, error) {
 	return procValue(fmt.Sprintf("/proc/%d/io", pid), "wchar: %d")
 }
 
+// StorageBytes returns how much a process has caused to be written to disks. Files on tmpfs do not count.
+func StorageBytes(pid int) (uint64, error) {
+	return procValue(fmt.Sprintf("/proc/%d/io", pid), "write_bytes: %d")
+}
+
 // Memory returns the resident set size of a process and its anonymous part, in bytes. The rest
 // consists of file pages, which the kernel can reclaim.
 func Memory(pid int) (resident, own uint64, err error) {
