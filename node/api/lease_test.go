@@ -35,7 +35,7 @@ func TestThrottledLeaseRequestIsRetried(t *testing.T) {
 	r := httptest.NewRequestWithContext(contextFrom(t, "10.0.0.7"), http.MethodPost, LeasePath, nil)
 	r.SetBasicAuth("app", "right")
 	w := httptest.NewRecorder()
-	server.ServeHTTP(w, r)
+	server.routes[len(server.routes)-1].handler.ServeHTTP(w, r)
 	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "too many wrong passwords") {
 		t.Errorf("got status %d: %s", w.Code, w.Body)
 	}
