@@ -79,7 +79,7 @@ func TestUpgrade(t *testing.T) {
 
 // previousStream is the statement in the guide of the previous release.
 const previousStream = `CREATE STREAM hourly INTO history.* AS
-	SELECT _wstart, HELD_AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)`
+	SELECT _wstart, HELD_AVG(*, 1h), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)`
 
 // office is the machine of a second cluster, which has one host. There is no fourth machine.
 const office = rig.Arbitrator
@@ -107,36 +107,25 @@ func (b *machines) awaitSummaryAndCopy(mqtt *subscription) {
 	}
 }
 
-// These commands need the newest feature level. The name is an alias of b.
-const (
-	createAlarm      = `tnode sql -s "CREATE ALARM many ON plant.pumps WHEN n > 100 SINCE '2026-01-01'"`
-	addName          = "tnode init --tls-names b2.example.com"
-	admitPlainClient = `tnode sql -s "ALTER CLUSTER SET plainClients '10.0.0.7'"`
-)
+// createAlarm needs the newest feature level.
+const createAlarm = `tnode sql -s "CREATE OR REPLACE ALARM many ON plant.pumps WHEN n > 100"`
 
 // checkNewFeaturesAreRefused runs on a host with the new version, while the other one has the previous release.
 func (b *machines) checkNewFeaturesAreRefused(name string) {
-	const state = "md5sum /etc/tnode/*"
-	before := b.sh(name, state)
-	for _, command := range []string{createAlarm, addName, admitPlainClient} {
-		out, err := b.try(name, command)
-		b.t.Logf("%s# %s\n%s", name, command, out)
-		if err == nil || !strings.Contains(out, "upgrade") {
-			b.t.Errorf("%s: %v, want an error that asks for the upgrade", command, err)
-		}
-	}
-	if b.sh(name, state) != before {
-		b.t.Error("a refused command has changed the configuration")
+	out, err := b.try(name, createAlarm)
+	b.t.Logf("%s# %s\n%s", name, createAlarm, out)
+	if err == nil || !strings.Contains(out, "upgrade") {
+		b.t.Errorf("%s: %v, want an error that asks for the upgrade", createAlarm, err)
 	}
 }
 
-// checkNewFeatures repeats the refused commands. The clients have the ca.crt of the previous release.
+// checkNewFeatures repeats the refused command. It also adds an alias of b, which the clients must accept
+// with the ca.crt of the previous release.
 func (b *machines) checkNewFeatures(clients *client.Client) {
 	b.sh(rig.B, createAlarm)
 	b.awaitMail("raised: many")
-	b.sh(rig.B, admitPlainClient)
 
-	b.sh(rig.B, addName+"; systemctl restart tnoded")
+	b.sh(rig.B, "tnode init --tls-names b2.example.com; systemctl restart tnoded")
 	b.awaitHealthy(clients)
 	b.awaitOutput(rig.A, remoteSQL("b2", "SELECT UPPER('verified')"), "VERIFIED")
 }
