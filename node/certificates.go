@@ -3,20 +3,23 @@ package node
 import (
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/host/clock"
 	"github.com/tarbitrator/tarbitrator/node/host/names"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // OpenCertificates returns the certificate of a host that uses TLS.
 func OpenCertificates(c conf.Config, secrets keyfile.Secrets, log *slog.Logger) (*api.Certificates, error) {
+	times := func() []time.Time { return clock.TrustedTimes(c.DataDir) }
 	if secrets.CA == nil {
-		return api.OpenCertificates(c.TLSCert, c.TLSKey, c.TLSClientCA, log)
+		return api.OpenCertificates(c.TLSCert, c.TLSKey, c.TLSClientCA, times, log)
 	}
 
 	// Only an administrator may add a name to the CA, and the machine's name may come from DHCP.
@@ -25,7 +28,7 @@ func OpenCertificates(c conf.Config, secrets keyfile.Secrets, log *slog.Logger) 
 			c.FQDN)
 	}
 	v, _ := record.LoadView(c.DataDir) // empty after an error, which package host logs
-	return api.IssueCertificates(secrets.CA, names.Served(v, c), c.TLSClientCA, log)
+	return api.IssueCertificates(secrets.CA, names.Served(v, c), c.TLSClientCA, times, log)
 }
 
 // tlsReport describes this host's certificate to the other hosts.

@@ -28,6 +28,7 @@ const (
 	caYears = 30
 	// A host's certificate is valid from backdate before its issue, for clients whose clocks are behind,
 	// until lifetime after it. The sum is below 398 days, the stricter of Apple's two limits.
+	// A host that is unsure of the time exceeds that limit, because otherwise all clients might refuse it.
 	backdate = 30 * day
 	lifetime = 365 * day
 
@@ -120,14 +121,14 @@ func (ca *CA) Cert() []byte {
 }
 
 // Issue returns a server certificate with a new key, for localhost and the given names and IP
-// addresses. It does not outlast the CA. Issue fails if a name is outside the CA's constraints, but never
-// because of a wrong clock.
-func (ca *CA) Issue(names []string, now time.Time) (tls.Certificate, error) {
-	now = ca.clamp(now)
+// addresses. It covers now, and each of the other times that may be the real one. It does not outlast the CA.
+// Issue fails if a name is outside the CA's constraints, but never because of a wrong clock.
+func (ca *CA) Issue(names []string, now time.Time, others ...time.Time) (tls.Certificate, error) {
+	notBefore, notAfter := ca.validity(now, others)
 	template := &x509.Certificate{
 		Subject:     pkix.Name{Organization: []string{"tnode"}},
-		NotBefore:   now.Add(-backdate),
-		NotAfter:    ca.clamp(now.Add(lifetime)),
+		NotBefore:   notBefore,
+		NotAfter:    notAfter,
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
@@ -144,16 +145,25 @@ func (ca *CA) Issue(names []string, now time.Time) (tls.Certificate, error) {
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.pair.Leaf)
-	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now}); err != nil {
+	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: ca.clamp(now)}); err != nil {
 		return tls.Certificate{}, fmt.Errorf("issue certificate: %w", err)
 	}
 	return pair, nil
 }
 
-// RenewalDue reports whether a result of Issue is 30 days old, or is not valid yet because the clock was ahead.
-func (ca *CA) RenewalDue(leaf *x509.Certificate, now time.Time) bool {
-	issued := leaf.NotBefore.Add(backdate)
-	return ca.clamp(now).Sub(issued).Abs() >= backdate
+// RenewalDue reports whether a result of Issue is 30 days old, or no longer fits the times because a clock has jumped.
+func (ca *CA) RenewalDue(leaf *x509.Certificate, now time.Time, others ...time.Time) bool {
+	notBefore, notAfter := ca.validity(now, others)
+	moved := notBefore.Sub(leaf.NotBefore)
+	grown := notAfter.Sub(leaf.NotAfter) - moved
+	return moved.Abs() >= backdate || grown.Abs() >= day
+}
+
+// validity returns the period of a certificate that covers all the times.
+func (ca *CA) validity(now time.Time, others []time.Time) (notBefore, notAfter time.Time) {
+	times := append([]time.Time{now}, others...)
+	earliest, latest := slices.MinFunc(times, time.Time.Compare), slices.MaxFunc(times, time.Time.Compare)
+	return ca.clamp(earliest).Add(-backdate), ca.clamp(ca.clamp(latest).Add(lifetime))
 }
 
 // clamp returns the time nearest to t at which the CA is valid.

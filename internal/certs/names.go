@@ -124,20 +124,20 @@ type Set struct {
 	original tls.Certificate // has the names that the CA's first certificate permits
 }
 
-// IssueSet returns the certificates for names. ca must be the result of NewCA or ParseCA.
-func (ca *CA) IssueSet(names Names, now time.Time) (*Set, error) {
+// IssueSet returns the certificates for names, which cover the times as in Issue. ca must be the result of NewCA or ParseCA.
+func (ca *CA) IssueSet(names Names, now time.Time, others ...time.Time) (*Set, error) {
 	wider, err := ca.With(names)
 	if err != nil {
 		return nil, err
 	}
 	s := &Set{byName: map[string]*tls.Certificate{}}
-	if s.All, err = wider.Issue(names, now); err != nil {
+	if s.All, err = wider.Issue(names, now, others...); err != nil {
 		return nil, err
 	}
 
 	added := ca.Lacks(names)
 	original := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(added, name) })
-	if s.original, err = ca.Issue(original, now); err != nil {
+	if s.original, err = ca.Issue(original, now, others...); err != nil {
 		return nil, err
 	}
 
@@ -150,7 +150,7 @@ func (ca *CA) IssueSet(names Names, now time.Time) (*Set, error) {
 		if net.ParseIP(name) != nil { // NAT or a tunnel may have forwarded the client from another one
 			certified = original.With(name)
 		}
-		pair, err := wider.Issue(certified, now)
+		pair, err := wider.Issue(certified, now, others...)
 		if err != nil {
 			return nil, err
 		}

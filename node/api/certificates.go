@@ -39,7 +39,11 @@ type Certificates struct {
 type certificateSource struct {
 	cert, key, clientCA string    // the paths tlsCert, tlsKey and tlsClientCA
 	ca                  *certs.CA // if not nil, it issues the certificate, and cert and key are empty
+	trustedTimes        TrustedTimes
 }
+
+// TrustedTimes returns the times that may be the real one if the wall clock is wrong. It may read files.
+type TrustedTimes func() []time.Time
 
 // certificate is the result of one successful load of the files.
 type certificate struct {
@@ -57,13 +61,14 @@ const (
 
 // OpenCertificates loads a certificate and its key. If clientCA is not empty, clients must
 // present a certificate signed by a CA in that file.
-func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificates, error) {
-	return newCertificates(certificateSource{cert: cert, key: key, clientCA: clientCA}, nil, log)
+func OpenCertificates(cert, key, clientCA string, times TrustedTimes, log *slog.Logger) (*Certificates, error) {
+	return newCertificates(certificateSource{cert: cert, key: key, clientCA: clientCA, trustedTimes: times}, nil, log)
 }
 
 // IssueCertificates is like OpenCertificates, but issues certificates for names, which are kept only in memory.
-func IssueCertificates(ca *certs.CA, names certs.Names, clientCA string, log *slog.Logger) (*Certificates, error) {
-	return newCertificates(certificateSource{ca: ca, clientCA: clientCA}, names, log)
+// They cover both the wall clock and times.
+func IssueCertificates(ca *certs.CA, names certs.Names, clientCA string, times TrustedTimes, log *slog.Logger) (*Certificates, error) {
+	return newCertificates(certificateSource{ca: ca, clientCA: clientCA, trustedTimes: times}, names, log)
 }
 
 func newCertificates(source certificateSource, names certs.Names, log *slog.Logger) (*Certificates, error) {
@@ -113,7 +118,7 @@ func issuersOf(pair tls.Certificate) (issuers []string) {
 // install makes config serve the certificates of f. It returns the one that describes them.
 func (f certificateSource) install(config *tls.Config, names certs.Names) (tls.Certificate, error) {
 	if f.ca != nil {
-		set, err := f.ca.IssueSet(names, time.Now())
+		set, err := f.ca.IssueSet(names, time.Now(), f.trustedTimes()...)
 		if err != nil {
 			return tls.Certificate{}, err
 		}
@@ -150,10 +155,39 @@ func (f certificateSource) read(names certs.Names) (*certificate, error) {
 		if config.ClientCAs, err = readCAPool(f.clientCA); err != nil {
 			return nil, fmt.Errorf("read tlsClientCA: %w", err)
 		}
-		config.ClientAuth = tls.RequireAndVerifyClientCert
+		config.ClientAuth = tls.RequireAnyClientCert
+		config.VerifyConnection = func(s tls.ConnectionState) error { return f.verifyClient(s.PeerCertificates, config.ClientCAs) }
 		config.SessionTicketsDisabled = true // a ticket would stay valid after its CA is removed
 	}
 	return &certificate{config: config, leaf: pair.Leaf, names: names, issuers: issuersOf(pair), state: state}, nil
+}
+
+// verifyClient verifies a client's chain as tls.RequireAndVerifyClientCert does. It also accepts a chain that is
+// valid at a later trusted time, because the wall clock may be behind. It never accepts one that has expired.
+func (f certificateSource) verifyClient(chain []*x509.Certificate, roots *x509.CertPool) error {
+	options := x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: x509.NewCertPool(),
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	for _, intermediate := range chain[1:] { // tls.RequireAnyClientCert has rejected an empty chain
+		options.Intermediates.AddCert(intermediate)
+	}
+	_, err := chain[0].Verify(options)
+	if err == nil {
+		return nil
+	}
+
+	for _, trusted := range f.trustedTimes() {
+		if trusted.Before(time.Now()) {
+			continue
+		}
+		options.CurrentTime = trusted
+		if _, laterErr := chain[0].Verify(options); laterErr == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("verify the client's certificate: %w", err)
 }
 
 func readCAPool(file string) (*x509.CertPool, error) {
@@ -203,7 +237,7 @@ func (c *Certificates) run(ctx context.Context) {
 
 // reload reads the files again if they have changed since the last successful load, and renews an issued certificate.
 func (c *Certificates) reload() {
-	renew := c.source.ca != nil && c.source.ca.RenewalDue(c.Leaf(), time.Now())
+	renew := c.source.ca != nil && c.source.ca.RenewalDue(c.Leaf(), time.Now(), c.source.trustedTimes()...)
 	names, current := *c.names.Load(), c.current.Load()
 	if !renew && slices.Equal(names, current.names) && c.source.state() == current.state {
 		c.reloadError.Store(nil)

@@ -29,6 +29,8 @@ import (
 
 var discardLog = slog.New(slog.DiscardHandler)
 
+func noTimes() []time.Time { return nil }
+
 // writeCertificate writes a self-signed certificate for localhost and its key.
 func writeCertificate(t *testing.T, dir string, serial int64, valid time.Duration) (cert, key string) {
 	t.Helper()
@@ -101,7 +103,7 @@ func serial(t *testing.T, addr string, config *tls.Config) int64 {
 func TestCertificateReload(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := writeCertificate(t, dir, 1, 90*24*time.Hour)
-	c, err := OpenCertificates(cert, key, "", discardLog)
+	c, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +129,7 @@ func TestCertificateReload(t *testing.T) {
 	if got := serial(t, addr, insecure); got != 2 || codes() != string(alarm.CertificateExpires) {
 		t.Errorf("certificate %d, alarms %q; want 2 and the expiry alarm", got, codes())
 	}
-	if _, err := OpenCertificates(cert, filepath.Join(dir, "none"), "", discardLog); err == nil {
+	if _, err := OpenCertificates(cert, filepath.Join(dir, "none"), "", noTimes, discardLog); err == nil {
 		t.Error("OpenCertificates succeeded without the key file")
 	}
 }
@@ -143,11 +145,11 @@ func TestTLSVerification(t *testing.T) {
 	dir, clients := t.TempDir(), t.TempDir()
 	cert, key := writeCertificate(t, dir, 1, time.Hour)
 	clientCert, clientKey := writeCertificate(t, clients, 2, time.Hour)
-	open, err := OpenCertificates(cert, key, "", discardLog)
+	open, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed, err := OpenCertificates(cert, key, clientCert, discardLog)
+	closed, err := OpenCertificates(cert, key, clientCert, noTimes, discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -208,11 +210,11 @@ func TestWorldReadableKeyIsRefused(t *testing.T) {
 		}
 	}
 	chmod(0o644)
-	if _, err := OpenCertificates(cert, key, "", discardLog); err == nil || !strings.Contains(err.Error(), "chmod o-rwx "+key) {
+	if _, err := OpenCertificates(cert, key, "", noTimes, discardLog); err == nil || !strings.Contains(err.Error(), "chmod o-rwx "+key) {
 		t.Errorf("mode 0644: got %v, want an error with the chmod command", err)
 	}
 	chmod(0o640)
-	c, err := OpenCertificates(cert, key, "", discardLog)
+	c, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,7 +241,7 @@ func TestIssuedCertificateIsRenewed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, err := IssueCertificates(ca, certs.Names{"a"}, "", discardLog)
+		c, err := IssueCertificates(ca, certs.Names{"a"}, "", noTimes, discardLog)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -254,6 +256,79 @@ func TestIssuedCertificateIsRenewed(t *testing.T) {
 			if _, err := served.Leaf.Verify(x509.VerifyOptions{DNSName: "a", Roots: roots}); err != nil || len(c.Findings("a")) > 0 {
 				t.Fatalf("week %d: error %v, alarms %v", week, err, c.Findings("a"))
 			}
+		}
+	})
+}
+
+// The certificate follows the trusted time without a restart, and returns to its usual length.
+func TestIssuedCertificateCoversTrustedTime(t *testing.T) {
+	const day = 24 * time.Hour
+	ca, err := certs.NewCA([]string{"a"}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	trusted := time.Now()
+	times := func() []time.Time { return []time.Time{trusted} }
+	c, err := IssueCertificates(ca, certs.Names{"a"}, "", times, discardLog)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, offset := range []time.Duration{1000 * day, 0, -20 * day, -40 * day, -4 * day, 0} {
+		trusted = time.Now().Add(offset)
+		c.reload()
+		leaf := c.Leaf()
+		for _, at := range []time.Time{trusted, time.Now()} {
+			if at.Before(leaf.NotBefore) || at.After(leaf.NotAfter) {
+				t.Errorf("offset %v: valid from %v to %v, but not at %v", offset, leaf.NotBefore, leaf.NotAfter, at)
+			}
+		}
+		if validity := leaf.NotAfter.Sub(leaf.NotBefore); validity > 398*day+offset.Abs() {
+			t.Errorf("offset %v: valid for %v", offset, validity)
+		}
+		c.reload()
+		if c.Leaf() != leaf {
+			t.Errorf("offset %v: renewed without a reason", offset)
+		}
+	}
+}
+
+// A wall clock that is behind locks no client certificate out. A trusted time that is behind revives no expired one.
+func TestClientCertificateUnderWrongClock(t *testing.T) {
+	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stranger, _ := writeCertificate(t, t.TempDir(), 2, time.Hour)
+	realTime := time.Now()
+
+	synctest.Test(t, func(t *testing.T) { // the wall clock shows the year 2000
+		accepts := func(clientCA string, times ...time.Time) bool {
+			c, err := OpenCertificates(cert, key, clientCA, func() []time.Time { return times }, discardLog)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ours, theirs := net.Pipe()
+			defer ours.Close()
+			go func() {
+				defer theirs.Close()
+				present := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
+				io.Copy(io.Discard, tls.Client(theirs, &tls.Config{InsecureSkipVerify: true, GetClientCertificate: present}))
+			}()
+			ours.SetDeadline(time.Now().Add(time.Second)) // both ends of the pipe may be writing after a rejection
+			return tls.Server(ours, c.config()).Handshake() == nil
+		}
+
+		if !accepts(cert, realTime) {
+			t.Error("a certificate that is valid at the trusted time is rejected")
+		}
+		if accepts(cert) || accepts(stranger, realTime) {
+			t.Error("a certificate that is not valid yet, or is from another CA, is accepted")
+		}
+		time.Sleep(time.Until(realTime) + 2*time.Hour)
+		if accepts(cert, realTime) {
+			t.Error("an expired certificate is accepted")
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	t.Parallel()
 	gate := connlimit.NewGate(1)
 	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
-	certificates, err := OpenCertificates(cert, key, "", discardLog)
+	certificates, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	vtest.Must(t, err)
 	addr := serveTLS(t, certificates, func(s *Server) { s.handshakes = gate })
 	dial := func() net.Conn {
@@ -72,7 +72,7 @@ func serveBehindGate(t *testing.T, maxConns int, timeout time.Duration) (addr st
 	open, err := gate.Enter(t.Context(), netip.Prefix{}, false)
 	vtest.Must(t, err)
 	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
-	certificates, err := OpenCertificates(cert, key, "", discardLog)
+	certificates, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	vtest.Must(t, err)
 	return serveTLS(t, certificates, func(s *Server) {
 		s.handshakes, s.limiter = gate, connlimit.New(maxConns)

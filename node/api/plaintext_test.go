@@ -23,7 +23,7 @@ func servePlainToo(t *testing.T, requireCertificate bool, prepare func(*Server))
 	if requireCertificate {
 		clientCA = cert
 	}
-	certificates, err := OpenCertificates(cert, key, clientCA, discardLog)
+	certificates, err := OpenCertificates(cert, key, clientCA, noTimes, discardLog)
 	vtest.Must(t, err)
 
 	addr := serveTLS(t, certificates, func(s *Server) { s.config.AdmitsPlain = func(netip.Addr) bool { return true } }, prepare)

@@ -165,7 +165,7 @@ func TestLenientHandlingHidesOnlyRejections(t *testing.T) {
 
 func TestTLSMistakesAreListed(t *testing.T) {
 	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
-	certificates, err := OpenCertificates(cert, key, "", discardLog)
+	certificates, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,6 @@ package clock
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -23,7 +21,7 @@ import (
 // This file protects a host from a clock that jumps ahead. The host keeps a trusted time, which
 // advances with the monotonic clock and is saved across restarts. A large jump beyond it is
 // withheld, and raises an alarm, until a second clock confirms it. Any goroutine may update the
-// state by compare-and-swap; only Guard.Run writes the file and the alarm.
+// state by compare-and-swap; only Guard.Run writes the files and the alarm.
 //
 // For example, just after an unconfirmed jump of the median clock on 10 May:
 //
@@ -32,8 +30,6 @@ import (
 //	back     3 May       3 May      10 May          0
 
 const (
-	// fileName holds the last trusted time, so that a restart can detect a jump.
-	fileName = "clock"
 	// saveInterval must be well below hlc.MaxJump, or a quick restart would look like a jump.
 	saveInterval = 5 * time.Minute
 	// timesyncFile is touched by systemd-timesyncd at each synchronization; see systemd-timesyncd(8).
@@ -42,8 +38,6 @@ const (
 	// checkInterval is the interval at which Run polls timesyncFile and updates the alarm.
 	checkInterval = time.Second
 )
-
-var fileMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
 
 // A Guard supplies the time for decisions that cannot be undone: HLC
 // timestamps, which never decrease, expiring rows, and purging the trash. It is safe for
@@ -58,7 +52,7 @@ var fileMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
 type Guard struct {
 	clock        *Clock
 	timesyncPath string
-	path         string // the file that holds the last trusted time
+	dir          string // holds the last trusted time
 	log          *slog.Logger
 
 	state atomic.Pointer[hlc.Guard] // the trusted time
@@ -72,12 +66,12 @@ type Guard struct {
 // NewGuard loads the last trusted time from dir. Without one, the guard
 // trusts the first reading of c. Call it before c runs.
 func NewGuard(c *Clock, dir string, log *slog.Logger) *Guard {
-	g := &Guard{clock: c, timesyncPath: timesyncFile, path: filepath.Join(dir, fileName), log: log}
+	g := &Guard{clock: c, timesyncPath: timesyncFile, dir: dir, log: log}
 	var state hlc.Guard
-	if b, err := checkfile.Read(g.path, fileMagic); err == nil && len(b) == 8 {
-		state = hlc.Trusting(c.offsetOf(hlc.Timestamp(binary.BigEndian.Uint64(b)).Time()))
+	if trusted, err := readTime(filepath.Join(dir, fileName)); err == nil {
+		state = hlc.Trusting(c.offsetOf(trusted))
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("cannot read the last trusted time; trusting the current clock", "file", g.path, "bytes", len(b), "err", err)
+		log.Warn("cannot read the last trusted time; trusting the current clock", "err", err)
 	}
 	g.state.Store(&state)
 	c.onStep = g.step
@@ -166,8 +160,13 @@ func (g *Guard) Run(ctx context.Context) error {
 		// The trusted time moves as time passes, and in either direction when a jump is confirmed.
 		if trusted := g.Trusted().Time(); changed || trusted.Sub(saved).Abs() >= saveInterval {
 			saved = trusted
-			if err := checkfile.Write(g.path, fileMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(trusted)))); err != nil {
+			if err := saveTrusted(g.dir, trusted); err != nil {
 				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)
+			}
+		}
+		if g.JustTrusted() {
+			if err := forgetFormer(g.dir); err != nil {
+				g.log.Warn("cannot remove the former time; certificates still cover it", "err", err)
 			}
 		}
 		if changed {

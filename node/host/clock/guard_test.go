@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -157,6 +158,45 @@ func FuzzClockFile(tf *testing.F) {
 		c.step(nil, 0)
 		if ahead := time.Until(g.Now().Time()); ahead > time.Minute {
 			t.Errorf("the guard is %v ahead of the clock", ahead)
+		}
+	})
+}
+
+// The former time survives restarts and the correction of the clock, until the operator confirms that.
+func TestFormerTime(t *testing.T) {
+	const day = 24 * time.Hour
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(20 * 365 * day) // the clock of the test begins in 2000
+		confirm := func(offset time.Duration) func(*Guard) {
+			return func(g *Guard) { g.Observe(time.Now().Add(offset)) }
+		}
+		for i, step := range []struct {
+			offset time.Duration
+			do     func(*Guard)
+			want   []time.Duration
+		}{
+			{-3000 * day, confirm(-3000 * day), []time.Duration{-3000 * day}},
+			{0, confirm(0), []time.Duration{0}}, // a clock that was never set is forgotten
+			{3 * day, confirm(3 * day), []time.Duration{3 * day}},
+			{0, confirm(0), []time.Duration{0}},
+			{-1000 * day, confirm(-1000 * day), []time.Duration{-1000 * day, 0}},
+			{-1000 * day, confirm(-1000 * day), []time.Duration{-1000 * day, 0}},
+			{0, confirm(0), []time.Duration{0, 0}},
+			{90 * day, confirm(90 * day), []time.Duration{90 * day, 0}},
+			{0, func(g *Guard) { mustTrust(t, g) }, []time.Duration{0}},
+		} {
+			runGuard(t, dir, step.offset, nil, func(g *Guard) {
+				step.do(g)
+				time.Sleep(2 * checkInterval)
+			})
+			var got []time.Duration
+			for _, at := range TrustedTimes(dir) {
+				got = append(got, time.Until(at).Round(day))
+			}
+			if !slices.Equal(got, step.want) {
+				t.Errorf("step %d: the times are off by %v, want %v", i, got, step.want)
+			}
 		}
 	})
 }
