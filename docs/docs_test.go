@@ -34,3 +34,11 @@ func TestFirstHitAnswersOperators(t *testing.T) {
 		t.Error("want at least nine tenths")
 	}
 }
+
+// An operator types the words on the screen of a machine that does not boot.
+func TestSearchFindsFsck(t *testing.T) {
+	const want = "repair/disks#fsck-stops-the-boot"
+	if hits := Index().Search("RUN fsck MANUALLY"); len(hits) == 0 || hits[0].Topic != want {
+		t.Errorf("the first hit is not %s", want)
+	}
+}
