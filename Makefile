@@ -170,6 +170,14 @@ fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each co
 powercut: ## cut the power of a real file system under the log, the stores and the small files (root)
 	$(AS_ROOT) $(GOTEST) -count=1 -timeout 30m -run PowerCut ./internal/checkfile ./internal/wal/... ./vnode/...
 
+.PHONY: blackouts
+blackouts: export TEST_BIN := $(CURDIR)/bin
+blackouts: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+blackouts: build ## power cuts of the README's site, each with a disk that lies: CUTS=5, SITES=1 side by side (root, Debian, FUSE)
+	$(AS_ROOT) packaging/test-image && rm -rf bin/packages/blackouts && \
+	COMPRESSION=gzip packaging/build bin/packages/blackouts deb $$(dpkg --print-architecture) && \
+	$(GOTEST) -count=1 -v -timeout 0 ./test/packages -rig -run TestBlackouts -cuts $(or $(CUTS),5) -sites $(or $(SITES),1) -parallel $(or $(SITES),1)
+
 failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
 	$(GOTEST) -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
 

@@ -1,5 +1,5 @@
 // Package packages installs the packages on three machines with systemd by following
-// docs/getting-started/install.md, and then tests crashes, reboots, upgrades and removal. It also
+// docs/getting-started/install.md, and then tests crashes, reboots, blackouts, upgrades and removal. It also
 // checks the contents of all artifacts, and runs the images and the 32-bit arbitrators.
 //
 // The machines are containers, each in a network namespace. The tests need root and the output of

@@ -19,6 +19,12 @@ func installed(t *testing.T, version string) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
 	b.version = version
+	return b, b.install()
+}
+
+// install is the part of installed that follows the boot.
+func (b *machines) install() *client.Client {
+	b.t.Helper()
 	b.follow(b.page("getting-started/install.md#create-the-cluster")...)
 	b.follow(b.page("getting-started/install.md#connect-a-collector")[0]) // the second block needs Telegraf
 	b.sh(rig.A, `tnode sql -s "CREATE TABLE plant.p1 (ts TIMESTAMP, temp DOUBLE); INSERT INTO plant.p1 VALUES (NOW, 21.5)"`)
@@ -27,7 +33,7 @@ func installed(t *testing.T, version string) (*machines, *client.Client) {
 		b.wait("the first row on "+name, func() bool { return b.rows(clients, name) == 1 })
 	}
 	b.awaitHealthy(clients)
-	return b, clients
+	return clients
 }
 
 // rows returns the number of rows in a host's local replicas.

@@ -4,10 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"flag"
-	"math/rand/v2"
 	"net"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,10 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/settled"
 )
 
-var seed = flag.Uint64("seed", rand.Uint64(), "seed for the order in which machines boot after a power cut")
-
 // TestLife kills, freezes and reboots each kind of machine under a write load. The services must
-// recover by themselves every time, and no acknowledged row may be lost.
+// recover by themselves every time, and no acknowledged row may be lost. TestBlackouts cuts the power of all.
 func TestLife(t *testing.T) {
 	b, clients := installed(t, "now")
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
@@ -49,19 +44,6 @@ func TestLife(t *testing.T) {
 		b.awaitHealthy(clients)
 		t.Logf("%s: healthy again after %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), l.MaxLatency().Round(time.Millisecond))
 	}
-	l.Check()
-
-	// All machines of a site lose power at once and come back in any order.
-	for _, name := range rig.AllMachines {
-		b.crash(name)
-	}
-	order := slices.Clone(rig.AllMachines)
-	rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	t.Logf("boot order %v; replay: packaging/test -run TestLife -seed %d", order, *seed)
-	for _, name := range order {
-		b.start(name)
-	}
-	b.awaitHealthy(clients)
 	l.Check()
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,7 +24,8 @@ type machines struct {
 	t        *testing.T
 	dir      string
 	initPID  map[string]int // PID of process 1 of each running machine
-	version  string         // package directory in which commands run; see versions
+	versions []string       // the directories of packages that each machine has in /root
+	version  string         // package directory in which commands run; one of versions
 	printed  string         // output of all commands run from the manual, newest first
 }
 
@@ -32,10 +34,7 @@ func boot(t *testing.T) *machines {
 	b := newMachines(t, rig.Bin())
 	for _, name := range rig.AllMachines {
 		b.createDisk(name)
-		if !b.powerOn(name) { // none of our packages is installed yet
-			output, _ := os.ReadFile(b.console(name))
-			t.Fatalf("systemd-nspawn cannot boot a container on this machine: %s", output)
-		}
+		b.start(name)
 	}
 	return b
 }
@@ -50,7 +49,7 @@ func newMachines(t *testing.T, bin string) *machines {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = network.Close() })
-	return &machines{Rig: network, t: t, dir: dir, initPID: map[string]int{}, version: "now"}
+	return &machines{Rig: network, t: t, dir: dir, initPID: map[string]int{}, versions: versions, version: "now"}
 }
 
 // inParentMounts is a command prefix that enters the mount namespace of the parent process. The
@@ -104,7 +103,7 @@ func (b *machines) createDisk(name string) {
 			b.t.Fatal(err)
 		}
 	}
-	for _, from := range versions {
+	for _, from := range b.versions {
 		packages, err := filepath.Glob(b.artifact("packages/" + from + "/*.deb"))
 		if err != nil || len(packages) == 0 {
 			b.t.Fatalf("no packages (make test-packages makes them): %v", err)
@@ -136,55 +135,67 @@ func (b *machines) destroy(name string) {
 	b.runLocal(append(inParentMounts, "umount", b.root(name), filepath.Join(b.dir, name, "disk"))...)
 }
 
-// start powers on a machine that has run before.
+// start powers on a machine, and waits until it has booted.
 func (b *machines) start(name string) {
 	b.t.Helper()
-	if !b.powerOn(name) {
-		b.t.Fatalf("%s did not boot again", name)
-	}
+	b.powerOn(name)
+	b.awaitBoot(name)
 }
 
 func (b *machines) console(name string) string { return filepath.Join(b.dir, name, "console") }
 
-// powerOn boots a machine and reports whether its systemd finished starting within a minute.
-func (b *machines) powerOn(name string) bool {
+// powerOn begins to boot a machine. options are further arguments of systemd-nspawn.
+func (b *machines) powerOn(name string, options ...string) {
 	b.t.Helper()
 	console, err := os.OpenFile(b.console(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	defer console.Close()
-	args := append(inParentMounts[:len(inParentMounts):len(inParentMounts)], "systemd-nspawn", "--quiet", "--directory="+b.root(name), "--boot",
-		"--register=no", "--keep-unit", "--console=pipe", "--machine="+name, "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", // Telegraf locks memory
-		fmt.Sprintf("--network-namespace-path=/proc/%d/root/run/netns/%s", os.Getpid(), b.Namespace(name)))
+
+	args := slices.Concat(inParentMounts, []string{
+		"systemd-nspawn", "--quiet", "--directory=" + b.root(name), "--boot", "--register=no", "--keep-unit", "--console=pipe",
+		"--machine=" + name, "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", // Telegraf locks memory
+		fmt.Sprintf("--network-namespace-path=/proc/%d/root/run/netns/%s", os.Getpid(), b.Namespace(name)),
+	}, options)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = console, console
 	if err := cmd.Start(); err != nil {
 		b.t.Fatal(err)
 	}
 	go func() { _ = cmd.Wait() }() // returns when the machine stops
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-		if b.isBooted(name, cmd.Process.Pid) {
-			return true
+
+	b.wait("process 1 of "+name, func() bool {
+		if !alive(cmd.Process.Pid) {
+			output, _ := os.ReadFile(b.console(name))
+			b.t.Fatalf("systemd-nspawn cannot boot a container on this machine: %s", output)
 		}
-	}
-	return false
+		b.initPID[name] = initOf(cmd.Process.Pid)
+		return b.initPID[name] != 0
+	})
 }
 
-// isBooted finds process 1 of a machine, which is the child of the systemd-nspawn process parent,
-// and reports whether it has finished starting.
-func (b *machines) isBooted(name string, parent int) bool {
-	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", parent))
-	if err != nil {
-		return false
+// initOf returns process 1 of a machine, which is the child of the systemd-nspawn process parent. It
+// returns 0 until that child runs systemd, because earlier children only set up the container.
+func initOf(parent int) int {
+	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", parent)) // empty after an error
+	pid, _ := strconv.Atoi(strings.TrimSpace(string(children)))
+	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); string(name) != "systemd\n" {
+		return 0
 	}
-	pid, err := strconv.Atoi(strings.TrimSpace(string(children)))
-	if err != nil {
-		return false
+	return pid
+}
+
+// awaitBoot fails the test unless the systemd of a machine finishes starting within a minute.
+func (b *machines) awaitBoot(name string) {
+	b.t.Helper()
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+		out, _ := b.try(name, "systemctl is-system-running") // the exit code adds nothing to the output
+		if strings.HasPrefix(out, "running") || strings.HasPrefix(out, "degraded") {
+			return
+		}
 	}
-	b.initPID[name] = pid
-	out, _ := b.try(name, "systemctl is-system-running") // the exit code adds nothing to the output
-	return strings.HasPrefix(out, "running") || strings.HasPrefix(out, "degraded")
+	b.t.Fatalf("%s did not finish booting", name)
 }
 
 // crash simulates a power loss by killing a machine's process 1.

@@ -1,5 +1,5 @@
 // Package powercut provides a real file system, ext4 on a loop device, whose power can be cut
-// under a running process.
+// under a running process. A Volume is honest, and a Disk can also lose synced writes.
 //
 // It needs root. It checks nothing itself: packages whose files must survive a power cut use it in
 // their own tests.
@@ -44,26 +44,35 @@ type Volume struct {
 // the test if the process is not root or there are no loop devices.
 func NewVolume(t testing.TB, megabytes int) *Volume {
 	t.Helper()
+	image := newImage(t, megabytes)
+	v := &Volume{t: t, image: image, dir: filepath.Join(filepath.Dir(image), "mount")}
+	if err := os.Mkdir(v.dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	v.mount()
+	t.Cleanup(func() {
+		if v.mounted {
+			run(t, "umount", v.dir)
+		}
+	})
+	return v
+}
+
+// newImage returns the path of a file with an empty file system, in a directory of its own. It skips
+// the test if that file cannot be mounted.
+func newImage(t testing.TB, megabytes int) string {
+	t.Helper()
 	if os.Geteuid() != 0 {
 		prereq.Missing(t, "a power cut needs root: it mounts a file system on a loop device")
 	}
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
 		prereq.Missing(t, "a power cut needs loop devices:", err)
 	}
-	base := t.TempDir()
-	v := &Volume{t: t, image: filepath.Join(base, "image"), dir: filepath.Join(base, "mount")}
-	if err := os.Mkdir(v.dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	v.run("truncate", "-s", fmt.Sprintf("%dM", megabytes), v.image)
-	v.run("mkfs.ext4", "-q", v.image)
-	v.mount()
-	t.Cleanup(func() {
-		if v.mounted {
-			v.run("umount", v.dir)
-		}
-	})
-	return v
+
+	image := filepath.Join(t.TempDir(), "image")
+	run(t, "truncate", "-s", fmt.Sprintf("%dM", megabytes), image)
+	run(t, "mkfs.ext4", "-q", image)
+	return image
 }
 
 // Dir is where the file system is mounted.
@@ -96,7 +105,7 @@ func Cut(dir string, mode Mode) error {
 // Restore restores power by remounting the volume. No file on it may be open.
 func (v *Volume) Restore() {
 	v.t.Helper()
-	v.run("umount", v.dir)
+	run(v.t, "umount", v.dir)
 	v.mounted = false
 	v.replaceImage()
 	v.mount()
@@ -116,19 +125,19 @@ func (v *Volume) replaceImage() {
 	}
 	v.copies++
 	next := fmt.Sprintf("%s.%d", v.image, v.copies)
-	v.run("cp", "--sparse=always", v.image, next)
+	run(v.t, "cp", "--sparse=always", v.image, next)
 	v.image = next
 }
 
 func (v *Volume) mount() {
 	v.t.Helper()
-	v.run("mount", "-o", "loop", v.image, v.dir)
+	run(v.t, "mount", "-o", "loop", v.image, v.dir)
 	v.mounted = true
 }
 
-func (v *Volume) run(name string, args ...string) {
-	v.t.Helper()
+func run(t testing.TB, name string, args ...string) {
+	t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		v.t.Fatalf("%s %v: %v\n%s", name, args, err, out)
+		t.Fatalf("%s %v: %v\n%s", name, args, err, out)
 	}
 }

@@ -1,0 +1,191 @@
+package packages
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
+)
+
+// A site is the three machines of TestBlackouts. Each has its data directory on a disk that can lie.
+// Its root file system is honest, and loses nothing.
+type site struct {
+	*machines
+	client  *client.Client
+	disks   map[string]*powercut.Disk
+	mounted map[string]bool
+	reasons []string // why the current cut has needed a person
+
+	// The writer owns acknowledged while it runs. A row is identified by its number.
+	acknowledged     []int64
+	lastSent         atomic.Int64
+	lastAcknowledged atomic.Int64
+}
+
+const (
+	// dataDiskMB is large enough that no host is short of space. The image is sparse.
+	dataDiskMB = 4096
+
+	firstTimestamp = 1_700_000_000_000 // in milliseconds
+	writeInterval  = 50 * time.Millisecond
+)
+
+var dataHosts = []string{rig.A, rig.B}
+
+// newSite installs the packages that "make blackouts" has built.
+func newSite(t *testing.T) *site {
+	s := &site{machines: newMachines(t, rig.Bin()), disks: map[string]*powercut.Disk{}, mounted: map[string]bool{}}
+	s.version, s.versions = "blackouts", []string{"blackouts"}
+	for _, name := range rig.AllMachines {
+		s.createDisk(name)
+		s.disks[name] = powercut.NewDisk(t, dataDiskMB)
+	}
+	t.Cleanup(func() { // the root file system cannot be unmounted before the data disk
+		for _, name := range rig.AllMachines {
+			s.switchOff(name)
+		}
+	})
+
+	for _, name := range rig.AllMachines {
+		s.mountData(name)
+		s.switchOn(name)
+	}
+	for _, name := range rig.AllMachines {
+		s.awaitBoot(name)
+	}
+	s.client = s.install()
+	must(t, s.client, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
+	return s
+}
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func dataDir(name string) string { return "/var/lib/" + program(name) }
+
+// mountData powers on the data disk of a machine, checks its file system and mounts it, as a boot does.
+func (s *site) mountData(name string) {
+	device := s.disks[name].PowerOn()
+	s.disks[name].FailReads(0, 0)
+	s.checkFileSystem(name, device)
+	s.runLocal(slices.Concat(inParentMounts, []string{"mount", "--mkdir", device, s.root(name) + dataDir(name)})...)
+	s.mounted[name] = true
+}
+
+// switchOn begins to boot a machine with a new boot ID, by which tnode recognizes a power cut. The ID that
+// systemd-nspawn provides would not reach it, because the sandbox of the service mounts a /proc of its own.
+// The service's optional chown of ca.crt fails with this mount, which matters only for new names.
+func (s *site) switchOn(name string) {
+	bootID, unit := filepath.Join(s.dir, name, "boot_id"), filepath.Join(s.dir, name, "boot.conf")
+	s.must(os.WriteFile(bootID, []byte(rand.Text()+"\n"), 0o644))
+	s.must(os.WriteFile(unit, []byte("[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"), 0o644))
+	s.powerOn(name, "--bind-ro="+bootID+":/run/boot_id", "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")
+}
+
+// switchOff kills a machine, and unmounts its data disk.
+func (s *site) switchOff(name string) {
+	s.crash(name)
+	if s.mounted[name] {
+		s.runLocal(slices.Concat(inParentMounts, []string{"umount", s.root(name) + dataDir(name)})...)
+		s.mounted[name] = false
+	}
+}
+
+// startWriting inserts rows until stop is called. A statement may fail, and its row may then be stored or not.
+func (s *site) startWriting() (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		ticker := time.NewTicker(writeInterval)
+		defer ticker.Stop()
+		for ; ctx.Err() == nil; <-ticker.C {
+			n := s.lastSent.Add(1)
+			at := time.UnixMilli(firstTimestamp + n).UTC().Format(time.RFC3339Nano)
+			if _, err := s.client.Exec(ctx, fmt.Sprintf("INSERT INTO plant.t VALUES ('%s', %d)", at, n)); err == nil {
+				s.acknowledged = append(s.acknowledged, n)
+				s.lastAcknowledged.Store(n)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		writer.Wait()
+	}
+}
+
+// awaitNewRow waits until a row is acknowledged that the writer has not sent yet.
+func (s *site) awaitNewRow() {
+	s.t.Helper()
+	sent := s.lastSent.Load()
+	s.wait("a new row to be acknowledged", func() bool { return s.lastAcknowledged.Load() > sent })
+}
+
+// checkBootIDs checks the rig itself: without the new boot ID, a host would not wait for the other one.
+func (s *site) checkBootIDs() {
+	for _, name := range dataHosts {
+		s.sh(name, "cmp /run/boot_id <(cat /proc/$(systemctl show --value -p MainPID tnoded)/root/proc/sys/kernel/random/boot_id)")
+	}
+}
+
+// checkRows checks that every acknowledged row is served. The writer must have stopped.
+func (s *site) checkRows() {
+	rows := must(s.t, s.client, "SELECT n FROM plant.t")
+	served := map[int64]bool{}
+	for i := range rows.Data {
+		n, _ := rows.Int(i, 0) // a missing value counts as a lost row
+		served[n] = true
+	}
+
+	lost := slices.DeleteFunc(slices.Clone(s.acknowledged), func(n int64) bool { return served[n] })
+	if len(lost) > 0 {
+		s.t.Fatalf("%d of %d acknowledged rows are lost, from %d to %d", len(lost), len(s.acknowledged), lost[0], lost[len(lost)-1])
+	}
+}
+
+// checkReplicas checks that both hosts have the same rows in every vgroup, once they have applied the same entries.
+func (s *site) checkReplicas() {
+	var applied [2]map[uint32]uint64
+	var digests [2]map[uint32]string
+	s.wait("both hosts to apply the same entries", func() bool {
+		for i, name := range dataHosts {
+			applied[i], digests[i] = map[uint32]uint64{}, map[uint32]string{}
+			replicas, _ := s.client.Vnodes(s.t.Context(), endPoint(name)) // empty while the host does not respond
+			for _, r := range replicas {
+				if r.Digest != "" {
+					applied[i][r.Group], digests[i][r.Group] = r.Applied, r.Digest
+				}
+			}
+		}
+		return len(applied[0]) > 0 && maps.Equal(applied[0], applied[1])
+	})
+
+	if !maps.Equal(digests[0], digests[1]) {
+		s.t.Fatalf("the replicas differ at the entries %v: a has %v, and b has %v", applied[0], digests[0], digests[1])
+	}
+}
+
+// logStatus logs what a person would see on each running machine.
+func (s *site) logStatus() {
+	for _, name := range rig.AllMachines {
+		if s.initPID[name] != 0 {
+			out, _ := s.try(name, program(name)+" status") // the exit code adds nothing to the output
+			s.t.Logf("status of %s:\n%s", name, strings.TrimSpace(out))
+		}
+	}
+}
