@@ -58,6 +58,18 @@ func TestFaults(t *testing.T) {
 		{"nothing runs on the other host", func(_ *testing.T, c conf.Config) []Finding {
 			return Host{Config: c}.checkOtherHost(t.Context(), c.SecondEp)
 		}, Critical, "nothing is listening on 127.0.0.2:6030"},
+		{"the other host's name does not resolve", func(_ *testing.T, c conf.Config) []Finding {
+			return Host{Config: c}.checkOtherHost(t.Context(), "b.invalid:6030")
+		}, Critical, "check the DNS server"},
+		{"the arbitrator's name does not resolve", func(_ *testing.T, c conf.Config) []Finding {
+			c.Arbitrator = "w.invalid:6042"
+			return Host{Config: c}.checkArbitrator(t.Context(), peer.Secret{})
+		}, Critical, "check the DNS server"},
+		{"this host's name does not resolve on the other one", func(t *testing.T, c conf.Config) []Finding {
+			c.FQDN, c.FirstEp = "a.invalid", "a.invalid:6030"
+			other := startProbeServer(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: time.Now})
+			return Host{Config: c, Cluster: 1}.checkOtherHost(t.Context(), other)
+		}, Critical, "on 127.0.0.1, check the DNS server"},
 		{"the other host's clock is wrong", func(t *testing.T, c conf.Config) []Finding {
 			other := startProbeServer(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: func() time.Time { return time.Now().Add(-time.Hour) }})
 			return Host{Config: c, Cluster: 1}.checkOtherHost(t.Context(), other)[1:2]

@@ -25,6 +25,9 @@ import (
 // trip of one second cannot be a member.
 const requestTimeout = 3 * time.Second
 
+// adviseName is the remedy for a name that does not resolve. A resolver cannot always tell an outage from an unknown name.
+const adviseName = "check the DNS server, and that it has the name; or add the name to /etc/hosts on all machines"
+
 // checkNames checks how the host names in the configuration resolve on this machine.
 func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 	others := otherHosts(c)
@@ -36,8 +39,7 @@ func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 		addresses, err := lookup(ctx, name)
 		switch {
 		case err != nil:
-			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines",
-				"cannot resolve %s: %v", name, err))
+			list = append(list, critical("names", adviseName, "cannot resolve %s: %v", name, err))
 		case name == c.FQDN && len(others) > 0 && spellsLoopback(endPoint) && !lookupFirst(ctx, hostOf(others[0])).IsLoopback():
 			list = append(list, critical("names", "set fqdn to the name at which other machines reach this one",
 				"fqdn is %s: with that name, other machines would connect to themselves", name))
@@ -96,9 +98,12 @@ func portInUse(address, key string, err error) Finding {
 		"cannot listen on %s: %v", address, cause(err))
 }
 
-// unreachable returns the finding for a failed connection. A refused connection and a missing
-// response have different remedies.
+// unreachable returns the finding for a failed connection. A name that does not resolve, a refused
+// connection and a missing response have different remedies.
 func unreachable(check, endPoint, program string, err error) Finding {
+	if probe.IsUnresolved(err) {
+		return critical(check, adviseName, "%s was not checked, because its name does not resolve", endPoint)
+	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return critical(check, "start "+program+" there; if it is running, check its bind address and ports",
 			"nothing is listening on %s", endPoint)

@@ -155,6 +155,9 @@ func reverseFindings(name string, dials []probe.Dial) (list []Finding) {
 		if d.Error != "" {
 			f = warning("reverse", "open that port in this machine's firewall and any in between; check how the name resolves on "+name,
 				"%s cannot reach %s: %s", name, d.Address, d.Error)
+			if d.Unresolved {
+				f.Action = "on " + name + ", " + adviseName
+			}
 			if i == 0 { // serverPort
 				f.Level = Critical
 			}

@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -60,6 +61,8 @@ type Answer struct {
 type Dial struct {
 	Address string `json:"address"`
 	Error   string `json:"error,omitempty"`
+	// Unresolved means that Error concerns the name, so the port was not tried. Release 0.5.0 omits it.
+	Unresolved bool `json:"unresolved,omitzero"`
 }
 
 // NewRequest returns the request for a host with configuration c.
@@ -137,7 +140,7 @@ func dial(ctx context.Context, addresses []string) []Dial {
 		all.Go(func() {
 			list[i].Address = address
 			if _, err := Reach(ctx, address); err != nil {
-				list[i].Error = err.Error()
+				list[i].Error, list[i].Unresolved = err.Error(), IsUnresolved(err)
 			}
 		})
 	}
@@ -153,3 +156,6 @@ func Reach(ctx context.Context, endPoint string) (address string, err error) {
 	}
 	return conn.RemoteAddr().String(), conn.Close()
 }
+
+// IsUnresolved reports whether Reach has failed because the name is unknown, or the DNS server does not respond.
+func IsUnresolved(err error) bool { return errors.As(err, new(*net.DNSError)) }

@@ -2,9 +2,7 @@ package host
 
 import (
 	"context"
-	"errors"
 	"maps"
-	"net"
 	"net/url"
 	"sync"
 
@@ -56,7 +54,7 @@ func closedPorts(ctx context.Context, urls map[id.UUID]string) map[id.UUID]strin
 		}
 		probes.Go(func() {
 			_, err := probe.Reach(ctx, at.Host)
-			if err == nil || errors.As(err, new(*net.DNSError)) {
+			if err == nil || probe.IsUnresolved(err) {
 				return
 			}
 			mu.Lock()
