@@ -456,9 +456,9 @@ func (c *ClusterStatus) findings() (out []alarm.Finding) {
 		f := alarm.Finding{Object: fmt.Sprintf("dnode %d of cluster %d", h.Host, c.Cluster)}
 		switch {
 		case h.Stale:
-			f.Code, f.Description = alarm.StaleDirectory, "the data directory at "+h.EndPoint+" is stale and is refused"
-			f.Action = "stop that host and restore its current data directory from the disk or machine that has it; " +
-				"only if that is permanently lost, see the alarms of the other host"
+			f.Code = alarm.StaleDirectory
+			f.Description = "the data directory at " + h.EndPoint + " is stale and is refused: " + alarm.StaleCauses
+			f.Action = "keep that directory; " + alarm.AskOtherHost
 		case h.Connected, h.Refuses, h.Awaited:
 			continue
 		default:

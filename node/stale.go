@@ -10,8 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
-// A stale data directory is an outdated one, such as one restored from a disk image. Its host has
-// forgotten acknowledgements and votes, so its vote or its log could undo committed writes (R42).
+// A stale data directory is an outdated one, such as one restored from a disk image, or one whose disk has
+// lost synced writes in a power cut. Its host has forgotten acknowledgements and votes, so its vote or
+// its log could undo committed writes (R42).
 // The whole host therefore permanently stops participating in the cluster. The process keeps
 // running so that an operator can read the reason. R35 and R42 are in docs/internals/quorum.md.
 //
@@ -127,9 +128,8 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
 		override = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
 	}
-	return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
-		"stop tnode here and restore the current data directory from the disk or machine that has it; " +
-			"only if that is permanently lost, " + alarm.ReplaceHost + override
+	return fmt.Sprintf("this is a stale data directory of dnode %d (%s), so it does not serve or vote: %s", d, r.reason, alarm.StaleCauses),
+		"keep this data directory; " + alarm.AskOtherHost + override
 }
 
 // receive handles a frame from the network. A stale host passes nothing to Raft.

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // saveDataDir copies the data directory of a process that is not writing. The returned function
@@ -56,7 +57,7 @@ func awaitStaleError(t *testing.T, h *process, by string) {
 		}
 		err = json.Unmarshal([]byte(body), &answer)
 		return err == nil && answer.Code == client.CodeOutOfService && strings.Contains(answer.Desc, "this is a stale data directory of dnode 2") &&
-			strings.Contains(answer.Desc, "found by "+by) && strings.Contains(answer.Desc, "tnode join --replace")
+			strings.Contains(answer.Desc, "found by "+by) && strings.Contains(answer.Desc, "keep this data directory")
 	})
 }
 
@@ -98,6 +99,40 @@ func TestStaleHostDirectory(t *testing.T) {
 		t.Errorf("%d rows, 20 were acknowledged", got)
 	}
 	checkSameDigests(t, c, a, b, 20)
+}
+
+// TestPowerCutIsNamed lets the disk of a host forget its last writes. No other directory exists that
+// could be put back, so the advice must name the power cut. The test then follows that advice.
+func TestPowerCutIsNamed(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPairWithTable(t)
+	var forget func() func()
+	whileFrozen(t, b, func() { forget = saveDataDir(t, b) })
+	awaitInSync(t, c)
+	insertRows(t, c, 0, 10)
+	b.StopWith(syscall.SIGTERM) // announces its last write at once, instead of within 5 s
+	a.StopWith(syscall.SIGKILL)
+	forget()
+
+	b.Start()
+	awaitStaleError(t, b, "")
+	if _, out := statusOf(t, b); !strings.Contains(out, "power") || strings.Contains(out, "--replace") {
+		t.Errorf("while the other host is down, the stale one prints:\n%s", out)
+	}
+
+	a.Start()
+	programs.AwaitSeen(t, "the serving host advises the replacement", func() (bool, string) {
+		_, out := statusOf(t, a)
+		text := strings.Join(strings.Fields(out), " ")
+		return strings.Contains(text, "power cut") && strings.Contains(text, "tnode join --replace"), out
+	})
+	b.StopWith(syscall.SIGTERM)
+	programs.Wipe(t, b)
+	host, token := invitation(t, a)
+	mustRun(t, "", "join", "-c", b.Conf, host, token, "--replace")
+	b.Start()
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, 10)
 }
 
 // TestArbitratorDetectsStaleHost copies the directory of a running host, as a volume snapshot does,

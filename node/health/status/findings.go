@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -145,9 +146,8 @@ func (o Overview) findHosts(add addFinding) {
 		}
 		switch {
 		case d.Stale:
-			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
-				"stop it and restore its current data directory from the disk or machine that has it; "+
-					"only if that is permanently lost, "+alarm.ReplaceHost)
+			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory, so it does not serve or vote: "+alarm.StaleCauses,
+				o.adviseStale(d.ID))
 		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not serve clients",
 				alarm.AlignSettings+": "+d.Detail)
@@ -170,6 +170,35 @@ func (o Overview) findHosts(add addFinding) {
 					"if it is off on purpose, run ALTER DNODE %d DRAIN", d.ID))
 		}
 	}
+}
+
+// adviseStale returns the remedy for a host with a stale directory. No machine can tell a power cut from
+// a snapshot of a running host, so the remedy covers both.
+func (o Overview) adviseStale(dnode id.Host) string {
+	if !o.othersHaveAllRows(dnode) {
+		return keepDirectory + "; start all other machines, and see tnode help reference/alarms#stale_directory"
+	}
+	return "every database is served without it, so after a power cut, " + alarm.ReplaceHost + ". " +
+		"If it was restored from a copy and the original still exists, stop it and put the original back instead"
+}
+
+// keepDirectory takes the place of the advice to replace a host, unless othersHaveAllRows.
+const keepDirectory = "keep its data directory, which may have the only copy of some rows"
+
+// othersHaveAllRows reports whether another host leads each group, or is in sync with it, and no other disk is damaged.
+func (o Overview) othersHaveAllRows(dnode id.Host) bool {
+	for _, g := range o.allGroups() {
+		hasAllRows := func(m MemberRow) bool {
+			inSync := m.Role == consensus.RoleSlave && g.Mode == consensus.ModeSync
+			return m.Dnode != dnode && (m.Role == consensus.RoleMaster || inSync)
+		}
+		if g.Status == meta.Formed && !slices.ContainsFunc(g.Members, hasAllRows) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool {
+		return d.ID != dnode && d.reports(alarm.DiskDamaged, alarm.RowsUnreadable)
+	})
 }
 
 // isMissed reports whether d has replicas and is gone, and no operator has taken it out of service.

@@ -148,7 +148,7 @@ func TestFindings(t *testing.T) {
 		{"the arbitrator is stale", func(o *Overview) { o.Arbitrator.Stale, o.Arbitrator.Status = true, DnodeOffline },
 			"STALE_DIRECTORY arbitrator", "it resets"},
 		{"the other host is stale", func(o *Overview) { o.Dnodes[1].Stale, o.Dnodes[1].Status = true, DnodeOffline },
-			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
+			"STALE_DIRECTORY dnode 2", "tnode join --replace"},
 		{"the other host has lost its directory", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, plan.NewDirectory
 		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
@@ -282,6 +282,47 @@ func TestAdviceForOfflineHost(t *testing.T) {
 	} {
 		if got := healthyPair().overview().adviseOffline(c.row); !strings.HasPrefix(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+// actionOf returns the remedy of the first finding with a code.
+func (o *Overview) actionOf(code alarm.Code) string {
+	for _, f := range o.Findings() {
+		if f.Code == code {
+			return f.Action
+		}
+	}
+	return ""
+}
+
+// lastCopies are states in which the directory of the second host may have the only copy of some rows.
+var lastCopies = map[string]func(*Overview){
+	"no group has a master":      (*Overview).noMaster,
+	"the metadata has no master": func(o *Overview) { o.Metadata.Members[0].Role = consensus.RoleOffline },
+	"it has the only replica": func(o *Overview) {
+		o.Groups = append(o.Groups, GroupRow{Group: 3, Database: "one", Status: meta.Formed, Members: []MemberRow{{Dnode: 2, Role: consensus.RoleMaster}}})
+	},
+	"the other disk has damaged rows": func(o *Overview) {
+		o.Dnodes[0].Findings = []alarm.Finding{{Code: alarm.RowsUnreadable, Object: "dnode 1"}}
+	},
+}
+
+func TestStaleHostIsReplacedOnlyWhileOthersServe(t *testing.T) {
+	stale := func() *Overview {
+		o := healthy()
+		o.otherDies()
+		o.Dnodes[1].Stale = true
+		return o
+	}
+	if got := stale().actionOf(alarm.StaleDirectory); !strings.Contains(got, "power cut") || !strings.Contains(got, "--replace") {
+		t.Errorf("the other host serves everything: got %q", got)
+	}
+	for name, change := range lastCopies {
+		o := stale()
+		change(o)
+		if got := o.actionOf(alarm.StaleDirectory); !strings.Contains(got, "keep its data directory") || strings.Contains(got, "--replace") {
+			t.Errorf("%s: got %q", name, got)
 		}
 	}
 }

@@ -23,9 +23,8 @@ var ErrStaleWAL = errors.New("part of the data directory is stale")
 // Begin has returned (R42).
 func (r *Record) Begin(sequence uint64) error {
 	if last := r.Lineage(); sequence < last.Sequence {
-		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w; "+
-			"restore the complete current directory. Only if it is permanently lost, %s",
-			sequence, last.Boot, last.Sequence, ErrStaleWAL, alarm.ReplaceHost)
+		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w: %s. Keep this data directory; %s",
+			sequence, last.Boot, last.Sequence, ErrStaleWAL, alarm.StaleCauses, alarm.AskOtherHost)
 	}
 	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.nonce, sequence) })
 }
@@ -64,7 +63,7 @@ func (r *Record) Trust() error {
 		return nil
 	case detectedBy.IsZero():
 		return fmt.Errorf("a data host found that this data directory is stale (%s): "+
-			"this cannot be overridden; restore the current data directory", why)
+			"this cannot be overridden; %s", why, alarm.AskOtherHost)
 	}
 	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy, c.IgnoredArbitrator = "", id.UUID{}, detectedBy })
 }
