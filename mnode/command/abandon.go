@@ -32,9 +32,6 @@ func (c AbandonReplica) Check(v *meta.View, now time.Time) error {
 	}
 
 	m, member := g.MemberByUUID(c.UUID)
-	replacedRecently := func(r meta.Replacement) bool {
-		return r.Dnode == m.Dnode && now.Sub(r.At).Abs() < minReplacementInterval
-	}
 	switch {
 	case !member || m.Replica != c.Replica:
 		return meta.Errorf(errcode.Conflict, "group %d has no replica %d in that directory", c.Group, c.Replica)
@@ -42,10 +39,17 @@ func (c AbandonReplica) Check(v *meta.View, now time.Time) error {
 		return meta.Errorf(errcode.Conflict, "there is no other copy")
 	case slices.Contains(g.DifferingHosts(), m.Dnode):
 		return meta.Errorf(errcode.Conflict, "the replicas differ, and either may be right")
-	case slices.ContainsFunc(g.Replacements, replacedRecently):
+	case ReplacedRecently(g, m.Dnode, now):
 		return meta.Errorf(errcode.Conflict, "it was already replaced within the last day")
 	}
 	return nil
+}
+
+// ReplacedRecently reports whether the replica of g on a host was replaced too recently to be replaced again.
+func ReplacedRecently(g meta.Group, dnode id.Host, now time.Time) bool {
+	return slices.ContainsFunc(g.Replacements, func(r meta.Replacement) bool {
+		return r.Dnode == dnode && now.Sub(r.At).Abs() < minReplacementInterval
+	})
 }
 
 func (c AbandonReplica) apply(v *meta.View, now time.Time) meta.Result {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 const markedText = "a-marked-row"
@@ -198,6 +199,38 @@ func TestLostDirectoryIsReplaced(t *testing.T) {
 			b.AwaitLog("files of a replaced replica removed")
 		})
 	}
+}
+
+// A replica that is damaged twice in a day is not copied again. The test follows the advice to use a new disk.
+func TestSecondDamageAdvisesNewDisk(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	load := newRandomWriter(t, c)
+	load.write(t)
+	damage := func() {
+		awaitInSync(t, c)
+		checkSameDigests(t, c, a, b, uint64(load.written))
+		b.Stop()
+		if err := os.RemoveAll(filepath.Join(b.Dir, "data", "vnode", "vnode2")); err != nil {
+			t.Fatal(err)
+		}
+		b.Start()
+	}
+	damage()
+	awaitAlarmText(t, a, "DISK_DAMAGED", "is being copied from the master again")
+	if a.CountLog("new disk") > 0 {
+		t.Error("the first damage already advises a new disk")
+	}
+
+	damage()
+	awaitAlarmText(t, a, "FAULTY", "mount a new disk")
+	b.Stop()
+	programs.Wipe(t, b)
+	host, token := invitation(t, a)
+	mustRun(t, "", "join", "-c", b.Conf, host, token, "--replace")
+	b.Start()
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(load.written))
 }
 
 // One host loses its WAL while the other has a bad block that it has not read yet. Only the files of the

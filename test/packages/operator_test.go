@@ -87,7 +87,7 @@ func (s *site) remedyFor(a client.Alarm, status *client.Status, name, other stri
 	case a.Code == "STALE_DIRECTORY" && strings.Contains(a.Action, "tnode join --replace"):
 		return remedy{"a host is refused as stale", alarmPatience, func() { s.replaceHost(other, false) }}, true
 
-	case a.Code == "FAULTY" && strings.Contains(a.Action, "new disk"):
+	case a.Code == "FAULTY" && strings.Contains(a.Action, "mount a new disk"):
 		faulty := other
 		if strings.HasSuffix(a.Object, fmt.Sprint("dnode ", status.Dnode)) {
 			faulty = name

@@ -335,7 +335,7 @@ func (o Overview) findReplicas(add addFinding) {
 	for _, g := range o.allGroups() {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
 			if m.Fault != "" {
-				add(alarm.Faulty, replicaObject(g, m), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
+				add(alarm.Faulty, replicaObject(g, m), "this replica is stopped: "+m.Fault, o.adviseFaulty(g, m))
 			}
 		}
 
@@ -389,17 +389,26 @@ func (o Overview) adviseOneCopy() string {
 }
 
 // adviseFaulty returns the remedy for a stopped replica.
-func adviseFaulty(g GroupRow, m MemberRow) string {
+func (o Overview) adviseFaulty(g GroupRow, m MemberRow) string {
+	const (
+		leave   = "leave its directory as it is, and keep the other hosts up"
+		help    = "see tnode help reference/alarms#faulty"
+		failing = "it is not copied twice in a day. Unless this alarm names another cause, its disk is failing"
+	)
 	switch {
-	case m.FailedEntry == 0 || g.hasLeader():
-		return "leave its directory as it is, and keep the other hosts up: " +
-			"the replica restarts or is copied from the master by itself; " +
-			"if this alarm lasts a minute, see tnode help reference/alarms#faulty"
+	case m.FailedEntry != 0 && !g.hasLeader():
+		return fmt.Sprintf("the cause is a log entry, not the disk: "+
+			"if every replica stops at it, run tnode skip-entry --vgroup %d --entry %d on their hosts and restart them; "+
+			"see tnode help reference/rare-failures#skip-a-log-entry",
+			g.Group, m.FailedEntry)
+	case m.ReplacedRecently && o.othersHaveAllRows(m.Dnode):
+		return failing + ": stop tnode there, mount a new disk at its dataDir, and " + alarm.ReplaceHost
+	case m.ReplacedRecently:
+		return failing + ", but " + keepDirectory + "; " + help
+	case m.Irreplaceable:
+		return leave + "; " + help
 	}
-	return fmt.Sprintf("the cause is a log entry, not the disk: "+
-		"if every replica stops at it, run tnode skip-entry --vgroup %d --entry %d on their hosts and restart them; "+
-		"see tnode help reference/rare-failures#skip-a-log-entry",
-		g.Group, m.FailedEntry)
+	return leave + ": the replica restarts or is copied from the master by itself; if this alarm lasts a minute, " + help
 }
 
 // findSingleReplicas reports the databases that have one replica by default

@@ -326,3 +326,28 @@ func TestStaleHostIsReplacedOnlyWhileOthersServe(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicaThatIsNotReplacedPromisesNoCopy(t *testing.T) {
+	faulty := func(twice bool) *Overview {
+		o := healthy()
+		g := &o.Groups[0]
+		g.Mode, g.Members[1].Role, g.Members[1].Fault = consensus.ModeAsync, consensus.RoleOffline, "bad block"
+		g.Members[1].Irreplaceable, g.Members[1].ReplacedRecently = true, twice
+		o.Metadata.Members[0].Role, o.Metadata.Members[1].Role = consensus.RoleSlave, consensus.RoleMaster
+		return o
+	}
+	if got := faulty(true).actionOf(alarm.Faulty); !strings.Contains(got, "new disk") || !strings.Contains(got, "--replace") {
+		t.Errorf("damaged twice: got %q", got)
+	}
+	if got := faulty(false).actionOf(alarm.Faulty); strings.Contains(got, "copied") || strings.Contains(got, "disk") {
+		t.Errorf("another obstacle: got %q", got)
+	}
+
+	for name, change := range lastCopies {
+		o := faulty(true)
+		change(o)
+		if got := o.actionOf(alarm.Faulty); !strings.Contains(got, "keep its data directory") || strings.Contains(got, "--replace") {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}

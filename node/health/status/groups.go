@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -53,6 +54,10 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 			Snapshot:    findSnapshot(m.Replica, local.Members, snapshots),
 		}
 		member.Joining, member.Bytes = m.Joining, report.Bytes
+		if reported && report.Fault != "" && !in.View.DirectoryLost(m) { // otherwise it is being replaced already
+			member.Irreplaceable = command.AbandonReplica{Group: g.ID, Replica: m.Replica, UUID: m.UUID}.Check(in.View, in.Now) != nil
+			member.ReplacedRecently = command.ReplacedRecently(g, m.Dnode, in.Now)
+		}
 		switch {
 		case !host.online, !reported, report.Fault != "", !report.Formed: // shown as offline
 		case hasLocal && m.UUID == in.Directory:

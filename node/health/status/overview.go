@@ -138,6 +138,8 @@ type MemberRow struct {
 	Bytes    uint64 // size on disk
 	// FailedEntry is the log entry that the replica failed to apply, or zero.
 	FailedEntry id.Index `json:",omitzero"`
+	// Irreplaceable means that it has stopped, and that the metadata forbids a new copy. ReplacedRecently is one of the reasons.
+	Irreplaceable, ReplacedRecently bool `json:",omitzero"`
 }
 
 // SnapshotProgress is the progress of a snapshot transfer in bytes. It is zero if none is in progress. The
