@@ -264,7 +264,7 @@ func noArbitrator(err error, lost string) error {
 
 func printLosses(out io.Writer, losses []recovery.Loss) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "group\tdatabase\tkept on dnode\tlast write\tlost")
+	fmt.Fprintln(w, "group\tdatabase\tkept on dnode\tcomplete until\tlost")
 	horizons := status.Horizons{}
 	uncounted := false
 	for _, l := range losses {

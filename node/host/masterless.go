@@ -148,17 +148,38 @@ func (h *Host) completeUntil(view *meta.View, g id.Group) (time.Time, error) {
 		return time.Time{}, errReplaying
 	}
 
-	until := min(h.watermarks.CompleteUntil(g, status.Applied), h.watermarks.CompleteUntil(id.Mnode, view.Index))
-	if until != 0 {
-		return until.Time(), nil
-	}
-
-	// There is no mark just after an upgrade or the creation of a vgroup. The successor of a split may then still lack its rows.
 	db, _ := view.DatabaseOf(group)
-	if db.Grown {
+	until := Horizon(h.watermarks, db, g, status.Applied, view.Index)
+	if until == 0 {
 		return time.Time{}, errNoCopy
 	}
-	return db.Created, nil
+	return until.Time(), nil
+}
+
+// Horizon returns the time until which a host has every acknowledged write of the vgroup g of db, or zero if that is
+// unknown. The host has the committed entries up to applied in g, and up to metadata in the mnode.
+func Horizon(marks *watermark.Table, db meta.Database, g id.Group, applied, metadata id.Index) hlc.Timestamp {
+	until := min(marks.CompleteUntil(g, applied), marks.CompleteUntil(id.Mnode, metadata))
+
+	// There is no mark just after an upgrade or the creation of a vgroup. The successor of a split may then still lack its rows.
+	if until != 0 || db.Grown {
+		return until
+	}
+	return hlc.At(db.Created)
+}
+
+// Horizons returns the time until which each local vgroup without a master is complete, if that is known. It does not block.
+func (h *Host) Horizons() map[id.Group]hlc.Timestamp {
+	view, horizons := h.View(), map[id.Group]hlc.Timestamp{}
+	for g := range h.Shards() {
+		if status, _ := h.groups.Status(g); !status.Leader.IsZero() {
+			continue
+		}
+		if until, err := h.completeUntil(view, g); err == nil {
+			horizons[g] = hlc.At(until)
+		}
+	}
+	return horizons
 }
 
 // isMasterless reports whether the local replica of g has known no leader for longer than a failover takes.
@@ -173,13 +194,12 @@ func (h *Host) AdmitStaleRead(ctx context.Context, g id.Group) bool {
 	if !rpc.AcceptsStale(ctx) || !h.isMasterless(g) {
 		return false
 	}
-	view := h.View()
-	until, err := h.completeUntil(view, g)
+	until, err := h.completeUntil(h.View(), g)
 	if err != nil {
 		return false
 	}
 
-	return rpc.StaleReadOf(ctx).Admit(h.earliestTime(view, until))
+	return rpc.StaleReadOf(ctx).Admit(h.earliestTime(until))
 }
 
 // DateMetadata records the time of this host's metadata in the rpc.StaleRead of ctx, if the request accepts
@@ -196,16 +216,15 @@ func (h *Host) DateMetadata(ctx context.Context) {
 
 	view := h.View()
 	if until := h.watermarks.CompleteUntil(id.Mnode, view.Index); until != 0 {
-		rpc.StaleReadOf(ctx).Admit(h.earliestTime(view, until.Time()))
+		rpc.StaleReadOf(ctx).Admit(h.earliestTime(until.Time()))
 	}
 }
 
 // earliestTime lowers until to the time of each vgroup without a master. A query may reach further vgroups
 // after its response has begun, so its time must hold for all of them.
-func (h *Host) earliestTime(view *meta.View, until time.Time) time.Time {
-	for g := range h.Shards() {
-		status, _ := h.groups.Status(g)
-		if t, err := h.completeUntil(view, g); err == nil && status.Leader.IsZero() && t.Before(until) {
+func (h *Host) earliestTime(until time.Time) time.Time {
+	for _, horizon := range h.Horizons() {
+		if t := horizon.Time(); t.Before(until) {
 			until = t
 		}
 	}

@@ -239,3 +239,32 @@ func TestRemovedHostRefusesMarkedReads(t *testing.T) {
 	}
 	read.await(t, b.Start(), "was removed")
 }
+
+// The last host states one time in its answers, in its alarm and in tnode recover, although one vgroup has long been idle.
+func TestLastHostStatesOneTime(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	query(t, c, "CREATE DATABASE idle REPLICA 2 VGROUPS 1")
+	query(t, c, "CREATE TABLE idle.t (ts TIMESTAMP, n BIGINT)")
+	query(t, c, "INSERT INTO idle.t VALUES (NOW, 1)")
+	awaitInSync(t, c)
+	idleSince := time.Now()
+	await(t, "the vgroup has been idle for a while", func() bool { return time.Since(idleSince) > 3*time.Second })
+	insertRows(t, c, 0, 10)
+	awaitWatermarks(t, b)
+	arb.StopWith(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
+
+	_, until := staleSQL("SELECT COUNT(*) FROM idle.t").await(t, b, `"rows":1`)
+	want := "is complete until " + until.UTC().Format(time.DateTime+" MST") + "."
+	statesTime := func(out string) bool { return strings.Contains(strings.Join(strings.Fields(out), " "), want) }
+	programs.AwaitSeen(t, "the alarm says that the copy "+want, func() (bool, string) {
+		_, out := statusOf(t, b)
+		return statesTime(out), out
+	})
+
+	b.StopWith(syscall.SIGTERM)
+	if _, out := runTnode(t, "recover", "-c", b.Conf, "--arbitrator-is-lost"); !statesTime(out) {
+		t.Errorf("tnode recover does not say that the copy %s\n%s", want, out)
+	}
+}

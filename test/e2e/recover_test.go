@@ -74,7 +74,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 	b.StopWith(syscall.SIGKILL)
 	left := time.Now()
 	statesTime := func(out string) bool {
-		_, rest, _ := strings.Cut(strings.Join(strings.Fields(out), " "), "its last write, at ")
+		_, rest, _ := strings.Cut(strings.Join(strings.Fields(out), " "), "is complete until ")
 		text, _, _ := strings.Cut(rest, " UTC")
 		at, err := time.Parse(time.DateTime, text)
 		return err == nil && at.After(began) && at.Before(left)

@@ -6,16 +6,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/host/watermark"
 	"github.com/tarbitrator/tarbitrator/vnode"
-	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// completeUntil returns the time until which this host has every write of a group, or zero if that is
-// unknown. The time only informs the operator, so an unreadable replica does not prevent a recovery.
-func (h *StoppedHost) completeUntil(group id.Group) hlc.Timestamp {
+// completeUntil returns the time until which this host has every write of a group, or zero if that is unknown.
+// metadata is the last entry of the mnode that it knows to be committed. Later entries of a log prove nothing,
+// because another leader may have replaced them.
+func (h *StoppedHost) completeUntil(marks *watermark.Table, group id.Group, metadata id.Index) hlc.Timestamp {
 	peer := h.record.DivergedPeer()
 	_, isMember := h.view.DnodeOf(peer)
 	peerDiverged := isMember && !peer.IsZero()
@@ -28,33 +29,18 @@ func (h *StoppedHost) completeUntil(group id.Group) hlc.Timestamp {
 	if !isVgroup || !local || r.Epoch != g.Epoch {
 		return 0
 	}
-	at, err := h.lastCommitTime(db, r.RecoveryState)
-	if err != nil {
-		h.log.Warn("reading the time of the last write failed", "group", g.ID, "err", err)
-		return 0
-	}
-	return at
+	return host.Horizon(marks, db, group, max(r.Commit, r.Checkpoint), metadata)
 }
 
-// lastCommitTime returns the timestamp of the last write that g knows to be committed. Later entries
-// prove nothing, because another leader may have replaced them.
-func (h *StoppedHost) lastCommitTime(db meta.Database, g consensus.RecoveryState) (hlc.Timestamp, error) {
-	for i := g.Commit; i > g.Checkpoint; i-- {
-		entries, err := h.source().Entries(g.Group, i, i+1, 0)
-		if err != nil {
-			return 0, err
-		}
-		if e := entries[0]; e.Type == 0 && len(e.Data) > 0 { // not a membership change or an election
-			d := unpack.Checked(e.Data)
-			header := op.DecodeEntryHeader(&d)
-			return header.First, d.Err()
-		}
+// addHorizons sets CompleteUntil in each Loss, to the time that the running host has stated.
+func (h *StoppedHost) addHorizons(list []Loss) {
+	marks := watermark.Open(h.config.DataDir, h.log)
+	cached, _ := record.LoadView(h.config.DataDir) // empty after an error, which at most makes the time earlier
+	mnode := h.survivors[0].Replicas[id.Mnode]
+	metadata := max(cached.Index, mnode.Commit, mnode.Checkpoint)
+	for i, l := range list {
+		list[i].CompleteUntil = h.completeUntil(marks, l.Group, metadata)
 	}
-	v, err := h.openReplica(db, g, host.ReplicaDir(h.config.DataDir, g.Group))
-	if err != nil {
-		return 0, err
-	}
-	return v.AppliedHLCTime(), v.Close()
 }
 
 // openReplica opens the files of a vgroup in dir as of its checkpoint. The caller must close the result.

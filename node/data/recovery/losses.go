@@ -143,9 +143,7 @@ func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	if _, interrupted := h.record.PendingRecovery(); len(h.others()) > 0 && !interrupted && !slices.ContainsFunc(list, Loss.needsRecovery) {
 		return nil, errors.New("the reachable hosts can serve without a recovery: start this host, and run tnode status")
 	}
-	for i, l := range list {
-		list[i].CompleteUntil = h.completeUntil(l.Group)
-	}
+	h.addHorizons(list)
 	return list, err
 }
 

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"log/slog"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -9,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
-	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/node/host/watermark"
 )
 
 func TestLossesChooseTheNewestLog(t *testing.T) {
@@ -54,22 +55,23 @@ func TestLossesChooseTheNewestLog(t *testing.T) {
 	}
 }
 
-func TestLastCommitTimeSkipsUncommittedAndEmptyEntries(t *testing.T) {
-	write := func(at hlc.Timestamp) []byte {
-		header := op.AppendEntryHeader(nil, op.EntryHeader{First: at, Count: 1})
-		return op.AppendStatement(header, op.KindAge, op.StatementID{}, nil)
+// Another leader may have replaced the entries after the commit index, so their marks prove nothing.
+func TestHorizonSkipsUncommittedEntries(t *testing.T) {
+	marks := watermark.Open(t.TempDir(), slog.New(slog.DiscardHandler))
+	for _, m := range []watermark.Mark{{Group: 2, Index: 7, Time: 100}, {Group: 2, Index: 9, Time: 200}, {Group: id.Mnode, Index: 3, Time: 300}} {
+		marks.Add(m, m.Index)
 	}
-	s := newStoppedHost(t)
-	s.open(func(r *StoppedHost) {
-		g, _ := r.groupState(5)
-		var entries []wal.Entry
-		for i, data := range [][]byte{write(100), write(200), nil, write(300)} {
-			entries = append(entries, wal.Entry{Index: g.Last.Index + id.Index(i+1), Term: g.Last.Term, Data: data})
+	view := &meta.View{
+		Groups:    []meta.Group{{ID: 2, Database: "d", State: meta.Formed}},
+		Databases: []meta.Database{{Name: "d", Groups: []id.Group{2}}},
+	}
+
+	for commit, want := range map[id.Index]hlc.Timestamp{8: 100, 9: 200} {
+		state := consensus.RecoveryState{Commit: commit, Last: wal.Position{Index: 9, Term: 1}}
+		self := survivor{inventory: inventory{Replicas: map[id.Group]replica{2: {RecoveryState: state}}}}
+		h := &StoppedHost{record: &record.Record{}, view: view, survivors: []survivor{self}}
+		if got := h.completeUntil(marks, 2, 3); got != want {
+			t.Errorf("committed up to %d: got %d, want %d", commit, got, want)
 		}
-		s.write(r, []wal.Op{{Group: 5, Entries: entries}})
-		g.Commit = entries[2].Index
-		if got, err := r.lastCommitTime(meta.Database{}, g); got != 200 || err != nil {
-			t.Errorf("got %d and %v, want 200", got, err)
-		}
-	})
+	}
 }

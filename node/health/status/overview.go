@@ -45,7 +45,7 @@ type Overview struct {
 	Arrivals map[string]Arrival
 	// Incoming lists the databases that pipes feed. It is set by the caller of Build, too.
 	Incoming []client.IncomingDatabase
-	// Horizons covers the running replicas of this host. It is set by the caller of Build, too.
+	// Horizons covers the replicas of this host that have no master. It is set by the caller of Build, too.
 	Horizons Horizons
 
 	recent    []plan.Report // of the online hosts, unless they are late

@@ -13,7 +13,7 @@ import (
 )
 
 // Horizons maps vgroups to the time until which this host has all their writes, or to zero if that is
-// unknown. It is the timestamp of the last committed write here, because timestamps increase along a log.
+// unknown. It is the time of a watermark (node/host/masterless.go), as in the answer to a stale read.
 type Horizons map[id.Group]hlc.Timestamp
 
 // FormatHorizon returns t rounded down to a second, or "-" for zero.
@@ -24,8 +24,7 @@ func FormatHorizon(t hlc.Timestamp) string {
 	return t.Time().Format("2006-01-02 15:04:05 MST")
 }
 
-// Sentence states the horizons without a full stop, or returns "" if none is known. Only the earliest
-// holds for all vgroups: one that looks idle may have been catching up.
+// Sentence states the earliest horizon, which holds for all vgroups, without a full stop. It returns "" if none is known.
 func (h Horizons) Sentence() string {
 	var known []hlc.Timestamp
 	var unknown []string
@@ -39,13 +38,10 @@ func (h Horizons) Sentence() string {
 	if len(known) == 0 {
 		return ""
 	}
-	earliest, latest := FormatHorizon(slices.Min(known)), FormatHorizon(slices.Max(known))
-	text := "This host has everything up to its last write, at " + earliest
-	if latest != earliest {
-		text += " (in some vgroups at " + latest + ")"
-	}
+
+	text := "This host's copy is complete until " + FormatHorizon(slices.Min(known))
 	if len(unknown) > 0 {
-		text += ", except possibly in " + printable.List(unknown, maxNames) + " (empty or unavailable here)"
+		text += ", except possibly in " + printable.List(unknown, maxNames) + " (unavailable here)"
 	}
 	return text
 }

@@ -61,10 +61,10 @@ func TestAlarmSaysThatTheDataIsReadable(t *testing.T) {
 func TestNoMasterStatesTheLossAsATime(t *testing.T) {
 	const early, late = 60e9 + 9e8, 120e9
 	for want, horizons := range map[string]Horizons{
-		"last write, at 1970-01-01 00:02:00 UTC. ":                                  {2: late, 3: late + 1, 9: early}, // vgroup 9 does not wait
-		"at 1970-01-01 00:01:00 UTC (in some vgroups at 1970-01-01 00:02:00 UTC). ": {2: late, 3: early},
-		"at 1970-01-01 00:02:00 UTC, except possibly in vgroup 3 ":                  {2: late},
-		"data-first. Nothing is lost":                                               nil,
+		"complete until 1970-01-01 00:02:00 UTC. ":                    {2: late, 3: late + 1, 9: early}, // vgroup 9 does not wait
+		"complete until 1970-01-01 00:01:00 UTC. ":                    {2: late, 3: early},
+		"until 1970-01-01 00:02:00 UTC, except possibly in vgroup 3 ": {2: late},
+		"data-first. Nothing is lost":                                 nil,
 	} {
 		o := healthy()
 		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
