@@ -2,6 +2,7 @@ package console
 
 import (
 	"crypto/tls"
+	"encoding/csv"
 	"fmt"
 	"math"
 	"net/http"
@@ -85,9 +86,11 @@ func TestLastHostShowsLastNight(t *testing.T) {
 		t.Error("the chart of last night is empty")
 	}
 	p.capture("last-host-trends")
-	if csv := p.csv("heat"); strings.Count(csv, "\n") < 10 {
-		t.Errorf("the CSV file of the chart is %q", csv)
+	if file := p.csv("heat"); strings.Count(file, "\n") < 10 {
+		t.Errorf("the CSV file of the chart is %q", file)
 	}
+	p.click("5m")
+	checkCSVEnd(t, p, last)
 	out := tnode(t, "export", "--stale", "-c", last.Conf, "-d", "plant", "--table", "boiler", filepath.Join(t.TempDir(), "boiler.csv"))
 	if !strings.Contains(out, fmt.Sprint(minutes, " rows")) || !strings.Contains(out, "Not live") {
 		t.Errorf("tnode export printed %s", out)
@@ -107,4 +110,29 @@ func TestLastHostShowsLastNight(t *testing.T) {
 	p.expect(".result", "Not live")
 	p.press("Values")
 	p.expect(".values b", "60")
+}
+
+// checkCSVEnd checks that the CSV file of the last five minutes holds no value beyond the time until which the host is complete.
+func checkCSVEnd(t *testing.T, p tab, host *programs.Process) {
+	t.Helper()
+	_, text, _ := strings.Cut(tnode(t, "sql", "--stale", "-c", host.Conf, "-s", "SELECT COUNT(*) FROM plant.boiler"), "complete until ")
+	until, err := time.Parse(time.DateTime+" -07:00", strings.TrimSpace(strings.SplitN(text, "\n", 2)[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var last time.Time
+	programs.AwaitSeen(t, "the chart shows the last five minutes", func() (bool, string) {
+		file := p.csv("heat")
+		rows, err := csv.NewReader(strings.NewReader(file)).ReadAll()
+		if err != nil || len(rows) < 2 {
+			return false, file
+		}
+		first, firstErr := time.Parse(time.RFC3339, rows[1][0])
+		last, err = time.Parse(time.RFC3339, rows[len(rows)-1][0])
+		return firstErr == nil && err == nil && time.Since(first) < 10*time.Minute, file
+	})
+	if last.After(until.Add(time.Second)) { // the printed time is rounded down
+		t.Errorf("the CSV file has a window at %v, but the host is complete only until %v", last, until)
+	}
 }

@@ -35,11 +35,13 @@ export async function loadLines(source, request, signal) {
   const tags = labelTags(found.slice(0, maxLines));
   const series = labelled(found.slice(0, maxLines), tags);
   const chart = { tags, truncated: found.length > maxLines, statements: [], summaries: [], failure };
+  // No value is held beyond what a host without a master knows. findSeries has learnt that time.
+  const known = { from: range.from, to: Math.max(range.from, Math.min(range.to, completeUntil() ?? range.to)) };
   for (const layer of layers) {
     const incomplete = series.filter((s) => !s.prior);
-    if (incomplete.length > 0) await readLayer(layer, incomplete, { ...request, range }, chart);
+    if (incomplete.length > 0) await readLayer(layer, incomplete, { ...request, range: known }, chart);
   }
-  const drawn = { from: range.from, to: Math.min(range.to, now, completeUntil() ?? now) }; // no value is held beyond what is known
+  const drawn = { from: range.from, to: Math.min(range.to, now, completeUntil() ?? now) };
   for (const layer of source.kind(field) === 'text' ? layers : []) await readShares(layer, series, drawn);
   for (const s of series) {
     if (period) addIncrease(s, s.prior, period);
