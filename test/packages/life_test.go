@@ -33,6 +33,7 @@ func TestLife(t *testing.T) {
 		{"the master loses power", master, b.restart},
 		{"the arbitrator loses power", "w", b.restart},
 		{"the master is stopped and started", master, func(name string) { b.sh(name, "systemctl restart tnoded") }},
+		{"the master starts while its time server is down", master, b.restartWithoutNTP},
 		{"a host loses its disk, and joins again", rig.B, b.rejoin},
 	} {
 		if step.name == master {
@@ -90,6 +91,15 @@ func (b *machines) signal(signal string) func(name string) {
 func (b *machines) restart(name string) {
 	b.crash(name)
 	b.start(name)
+}
+
+// restartWithoutNTP restarts the service while time-sync.target is pending, as it is while
+// systemd-time-wait-sync gets no response. That unit does not run in a container.
+func (b *machines) restartWithoutNTP(name string) {
+	b.sh(name, `systemctl stop time-sync.target
+		systemd-run --no-block -p Type=oneshot -p Before=time-sync.target -p Wants=time-sync.target sleep infinity
+		systemctl list-jobs | grep time-sync.target
+		systemctl restart tnoded`)
 }
 
 // rejoin empties the data directory of a host other than a. The service is running again, and owns

@@ -222,6 +222,7 @@ func (b *machines) try(name, line string) (string, error) {
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive", allowVolatile}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.WaitDelay = 10 * time.Second // after the timeout, a child of the shell may keep the output open
 	err := cmd.Run()
 	return out.String(), err
 }
