@@ -110,7 +110,7 @@ check-all: ## check, and all slower tests; installs their tools; resumes on the 
 	CI=1 .ci/stage --resume $(CURDIR)/bin/checks $(MAKE) -j1 check check-slow
 
 check-slow: build
-	$(MAKE) -j1 timed-powercut timed-test-packages
+	$(MAKE) -j1 timed-powercut timed-test-packages timed-blackouts
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
 	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest
 
@@ -266,18 +266,25 @@ bench: build ## the figures of docs/benchmarks, within 45 minutes; it needs an i
 	$(MEASURE) ./test/bench/tsbs -run Measure -suites devops:100x24,devops:4000x1,tables:1000000
 	$(MEASURE) ./test/bench/tsbs -run Measure -suites dashboard:20,stored:4000,collectors:10000x3000000,adhoc:400x10000
 	$(MEASURE) ./test/bench/tsbs -run Measure -suites lines:4000x1 -influx /usr/bin/influxd
-	$(MEASURE) ./test/bench/age -days 30,365,3650
+	$(MEASURE) ./test/bench/age -days 30,3650
 	$(MEASURE) ./test/bench/age -days 1 -sensors 2000 -period 10s
-	$(MEASURE) ./test/bench/churn -series 1000000
-	$(MEASURE) ./test/bench/alarms -window 1m
-	bin/bench/plant -for 3m
-	bin/bench/plant -for 2m -sensors 100000 -backfill
-	bin/bench/arbitrator
 	bin/bench/fleet
+	bin/bench/plant -for 2m -sensors 100000 -backfill
+	$(MAKE) -j --output-sync bench-churn bench-alarms bench-plant bench-arbitrator
+
+# These mostly wait, and measure bytes and CPU time, so they run side by side.
+bench-churn:
+	$(MEASURE) ./test/bench/churn -series 1000000
+bench-alarms:
+	$(MEASURE) ./test/bench/alarms -window 1m
+bench-plant:
+	bin/bench/plant -for 3m
+bench-arbitrator:
+	bin/bench/arbitrator
 
 $(LINTER): tools/go.mod go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-churn bench-alarms bench-plant bench-arbitrator deb rpm install test-packages
 .PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf
