@@ -100,6 +100,12 @@ func (s *site) remedyFor(a client.Alarm, status *client.Status, name, other stri
 			s.sh(name, trust[0])
 		}}, true
 
+	case a.Code == "HOST_OFFLINE" && servesAll && strings.Contains(a.Action, "is the disk of its dataDir mounted?"):
+		return remedy{"a host has lost its identity", alarmPatience, func() {
+			s.sh(other, "mountpoint "+dataDir(other))
+			s.replaceHost(other, false)
+		}}, true
+
 	case a.Code == "HOST_OFFLINE" && servesAll:
 		return s.remedyInLog(other, func(newDisk bool) { s.replaceHost(other, newDisk) })
 
