@@ -166,6 +166,31 @@ func TestMarkStale(t *testing.T) {
 	})
 }
 
+// A handshake that began before MarkStale offers the earlier lineage. Its connection must not last,
+// because the peer would go on taking this process for a working member.
+func TestMarkStaleDuringHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		self := Identity{Cluster: testCluster, Secret: testSecret}
+		var ofB peerRecords
+		b := n.join(t, 2, self, ofB.config(Lineage{Start: Start{1, 21, 0}}))
+		a := n.join(t, 1, self, func(c *Config) {
+			c.Verify = func(_ id.Cluster, _ id.UUID, l Lineage) error {
+				if !l.Stale {
+					b.MarkStale()
+				}
+				_, err := LastSeen{}.Verify(l)
+				return err
+			}
+		})
+		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{b.addr}}})
+		time.Sleep(time.Minute)
+		if l := a.Links()[0]; l.State == LinkUp || !strings.Contains(l.Err, "already marked as stale") {
+			t.Errorf("got the link %+v, want it rejected as stale", l)
+		}
+	})
+}
+
 // A rejection text that is too long is truncated, not treated as an error.
 func TestLongVerdict(t *testing.T) {
 	d, a := memberSessions(t)

@@ -24,7 +24,7 @@ func (n *Net) serve(c *conn) {
 
 // register makes c the link's connection for its class, and closes the connection that it replaces.
 // If the peer has restarted, it closes all connections to the earlier process. It returns false if
-// the Net has stopped or the credentials of c are no longer valid; the caller must then close c.
+// the Net has stopped, its directory is stale, or the credentials of c are no longer valid. The caller must then close c.
 //
 // An arbitrator learns a rotated secret's key only from a handshake, which still proves the
 // previous secret. After such a handshake, register sets link.renew, so that the link dials again
@@ -36,9 +36,10 @@ func (n *Net) register(c *conn) bool {
 
 	n.mu.Lock()
 	self := n.mu.self
-	if n.mu.stopped || !n.isArbitrator() && !n.authorizedLocked(&self, c) {
+	unauthorized := !n.isArbitrator() && !n.authorizedLocked(&self, c)
+	if n.mu.stopped || n.mu.lineage.Stale || unauthorized {
 		n.mu.Unlock()
-		return false // stopped, or SetIdentity was called during the handshake
+		return false // stopped, or MarkStale or SetIdentity was called during the handshake
 	}
 
 	l := n.linkLocked(linkKey{c.remote.Cluster, c.remote.UUID})
