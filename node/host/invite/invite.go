@@ -114,7 +114,7 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 
 	// The checks and the keys come before the token is marked as used, so that a refused request does not spend
 	// the token.
-	admit, err := admission(view, from.UUID, *q.Joiner)
+	admit, err := admission(view, from.UUID, *q.Joiner, used == stored)
 	if err != nil {
 		return nil, err
 	}
@@ -211,10 +211,15 @@ func (s Server) addFiles(o *Offer, view *meta.View, config conf.Config) (err err
 }
 
 // admission returns the command that lets directory join as g, or nil if none is needed.
-func admission(view *meta.View, directory id.UUID, g Joiner) (command.Command, error) {
+// isRepeat means that directory has used this token before.
+func admission(view *meta.View, directory id.UUID, g Joiner, isRepeat bool) (command.Command, error) {
 	d, exists := view.DnodeAt(g.EndPoint)
 	occupied := exists && !d.UUID.IsZero()
+	replacesItself := g.Replace && g.Member && d.UUID == directory
 	switch {
+	case replacesItself && !isRepeat:
+		return nil, fmt.Errorf("this machine still has the data directory of dnode %d, so --replace would replace nothing: "+
+			"if you do not need its rows, stop tnode, move the contents of dataDir aside, and repeat the command", d.ID)
 	case command.AdmitDnode{EndPoint: g.EndPoint, UUID: directory}.Check(view) == nil:
 		return nil, nil //nolint:nilnil // a repeated request
 	case g.Member:
