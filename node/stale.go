@@ -124,12 +124,8 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 			"the cluster has continued without this host: " +
 				"stop tnode here, keep its data directory, and see tnode help repair/disaster-recovery"
 	}
-	override := ""
-	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
-		override = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
-	}
 	return fmt.Sprintf("this is a stale data directory of dnode %d (%s), so it does not serve or vote: %s", d, r.reason, alarm.StaleCauses),
-		"keep this data directory; " + alarm.AskOtherHost + override
+		"keep this data directory, which may have the only copy of some rows; " + alarm.AskOtherHost
 }
 
 // receive handles a frame from the network. A stale host passes nothing to Raft.

@@ -173,7 +173,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 Done. Next steps:
   1. Start tnode here. The survivors reject the abandoned data directories.
   2. On each abandoned host, stop tnode.
-     After the alarm DIVERGED or a damaged WAL, first save its rows with tnode salvage.
+     After DIVERGED, STALE_DIRECTORY or a damaged WAL, first save its rows with tnode salvage.
      Then move the contents of dataDir aside.
      Delete nothing until you are sure that the data is not needed.
   3. For each of those hosts, run tnode invite here, and the printed tnode join there with --replace.

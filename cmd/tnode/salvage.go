@@ -20,7 +20,7 @@ import (
 func salvageCommand() *cli.Command {
 	return &cli.Command{
 		Name: "salvage", Usage: "save the rows of a host that cannot serve again to a backup file", ArgsUsage: "FILE",
-		Description: "Run it on a stopped host that is diverged or abandoned, whose WAL is damaged, " +
+		Description: "Run it on a stopped host that is stale, diverged or abandoned, whose WAL is damaged, " +
 			"or that has old files of a replaced replica. " +
 			"FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
 		Flags: []cli.Flag{

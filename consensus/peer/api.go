@@ -184,6 +184,8 @@ var (
 	// ErrOtherCluster means that the peer serves another cluster: it is a host of that cluster, or an
 	// arbitrator without an admission key.
 	ErrOtherCluster = errors.New("the peer serves another cluster")
+	// ErrOutdated means that the peer has seen a later state of this data directory (R42).
+	ErrOutdated = errors.New("the peer refuses this data directory as stale")
 	// ErrUnreachable means that there is no connection. The call did not run.
 	ErrUnreachable = errors.New("not connected")
 	// ErrBroken means that the connection broke during the call. The call may or may not have
@@ -214,6 +216,9 @@ func ExplainRejection(err error) (description, action string, ok bool) {
 		return "has a different secret for this cluster ID: " +
 				"another party has enrolled that ID, or the arbitrator missed a change of the secret",
 			"while all data hosts are up, stop it, move the contents of its data directory aside and start it; then see tnode status", true
+	case errors.Is(err, ErrOutdated):
+		return "refuses the data directory of this host as stale",
+			"--trust-directory does not change that; see tnode help reference/alarms#arbitrator_refuses", true
 	}
 	return "", "", false
 }

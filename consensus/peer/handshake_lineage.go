@@ -57,6 +57,11 @@ func (e *staleError) Error() string {
 
 func (e *staleError) Unwrap() error { return e.ownVerdict }
 
+// Is matches ErrOutdated if that is the peer's verdict.
+func (e *staleError) Is(target error) bool {
+	return target == ErrOutdated && e.rejectedByPeer && CauseOf(e.peerVerdict) == Outdated
+}
+
 // kind returns a description of e that is stable across attempts.
 func (e *staleError) kind() string {
 	var clone *cloneError

@@ -106,6 +106,15 @@ func TestRecoverUsesSetAsideLog(t *testing.T) {
 	dir := setLogAside(t, a)
 	setLogAside(t, a)
 	setLogAside(t, b)
+	b.Start()
+	awaitAlarmText(t, a.Start(), "NO_MASTER", "tnode recover")
+	a.Stop()
+	b.Stop()
+
+	// Without a confirmation, each host shows what it would lose.
+	if code, out := runTnode(t, "recover", "-c", b.Conf); code == 0 || !strings.Contains(out, "copy is complete until") {
+		t.Fatalf("on the standby: code %d, %s", code, out)
+	}
 
 	// A recovery that is not confirmed leaves the replicas lost.
 	if code, out := runTnode(t, "recover", "-c", a.Conf); code == 0 || !strings.Contains(out, dir) {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -127,12 +128,103 @@ func TestPowerCutIsNamed(t *testing.T) {
 		return strings.Contains(text, "power cut") && strings.Contains(text, "tnode join --replace"), out
 	})
 	b.StopWith(syscall.SIGTERM)
-	programs.Wipe(t, b)
 	host, token := invitation(t, a)
+	refuseJoin(t, b, "move the contents of dataDir aside", host, token, "--replace")
+	programs.Wipe(t, b)
 	mustRun(t, "", "join", "-c", b.Conf, host, token, "--replace")
 	b.Start()
 	awaitInSync(t, c)
+	mustRun(t, "", "join", "-c", b.Conf, host, token, "--replace") // as after an interruption
 	checkSameDigests(t, c, a, b, 10)
+}
+
+// startStaleLastMaster returns a pair in which b has served alone, and its disk has then forgotten the last writes.
+// Host a is stopped with 10 rows. Host b runs and is marked as stale, with 30 of the 40 rows.
+func startStaleLastMaster(t *testing.T) (arb, a, b *process) {
+	t.Helper()
+	arb, a, b, c := startPairWithTable(t)
+	insertRows(t, c, 0, 10)
+	awaitInSync(t, c)
+	a.Stop()
+
+	onB := dial(t, b)
+	insertRows(t, onB, 10, 30)
+	var forget func() func()
+	whileFrozen(t, b, func() { forget = saveDataDir(t, b) })
+	insertRows(t, onB, 30, 40)
+	b.Stop() // announces its last write at once, instead of within 5 s
+	forget()
+
+	b.Start()
+	awaitStaleError(t, b, "the arbitrator")
+	return arb, a, b
+}
+
+// TestSalvageStaleHost follows docs/reference/rare-failures.md#salvage-a-host.
+func TestSalvageStaleHost(t *testing.T) {
+	t.Parallel()
+	_, a, b := startStaleLastMaster(t)
+	a.Start()
+	b.Stop()
+	file := filepath.Join(t.TempDir(), "rows.backup")
+	mustRunTnode(t, "salvage", "-c", b.Conf, file)
+
+	// The directory stays stale (R42).
+	if code, out := runRecover(t, b); code == 0 || !strings.Contains(out, "#salvage-a-host") {
+		t.Fatalf("tnode recover on the stale host: code %d, %s", code, out)
+	}
+	b.Start()
+	awaitStaleError(t, b, "the arbitrator")
+	awaitAlarmText(t, a, "STALE_DIRECTORY", "#salvage-a-host")
+	b.Stop()
+
+	a.Stop()
+	if code, out := runRecover(t, a); code != 0 {
+		t.Fatalf("tnode recover: code %d, %s", code, out)
+	}
+	programs.AwaitServing(t, a.Start())
+	host, token := invitation(t, a)
+	refuseJoin(t, b, "move the contents of dataDir aside", host, token, "--replace")
+	programs.Wipe(t, b)
+	mustRun(t, "", "join", "-c", b.Conf, host, token, "--replace")
+	programs.AwaitServing(t, b.Start())
+
+	mustRunTnode(t, "restore", "-c", b.Conf, "--merge", file)
+	c := dial(t, a)
+	awaitInSync(t, c)
+	awaitIdle(t, c)
+	checkSameDigests(t, c, a, b, 30)
+}
+
+// TestStaleHostIsTheLastOne follows docs/reference/rare-failures.md#if-only-a-stale-host-is-left, but
+// at first forgets to empty the arbitrator.
+func TestStaleHostIsTheLastOne(t *testing.T) {
+	t.Parallel()
+	arb, _, b := startStaleLastMaster(t)
+	b.Stop()
+	mustRunTnode(t, "salvage", "-c", b.Conf, filepath.Join(t.TempDir(), "rows.backup"))
+
+	plain := b.Args
+	b.Args = append(slices.Clone(plain), "--trust-directory")
+	awaitAlarmText(t, b.Start(), "ARBITRATOR_REFUSES", "as stale")
+	b.Stop()
+	b.Args = plain
+	if code, out := runRecover(t, b, "--arbitrator-is-lost"); code == 0 || !strings.Contains(out, "#salvage-a-host") {
+		t.Fatalf("while the arbitrator refuses the host: code %d, %s", code, out)
+	}
+
+	arb.Stop()
+	programs.Wipe(t, arb)
+	arb.Start()
+	if code, out := runRecover(t, b, "--arbitrator-is-lost"); code != 0 {
+		t.Fatalf("tnode recover: code %d, %s", code, out)
+	}
+	programs.AwaitServing(t, b.Start())
+	c := dial(t, b)
+	programs.TrustArbitrator(t, c, arb)
+	if got := countRows(t, c); got != 30 {
+		t.Errorf("got %d rows, want 30", got)
+	}
 }
 
 // TestArbitratorDetectsStaleHost copies the directory of a running host, as a volume snapshot does,

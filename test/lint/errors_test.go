@@ -24,6 +24,7 @@ var unclassifiedErrors = map[string]string{
 	"peer.ErrOtherCluster":   handshakeOnly,
 	"peer.ErrOtherKey":       handshakeOnly,
 	"peer.ErrOtherSecret":    handshakeOnly,
+	"peer.ErrOutdated":       handshakeOnly,
 	"route.ErrBadResponse":   "it has no code of its own, and is reported with its text",
 	"scan.ErrStop":           "it ends a read early, and does not reach a client",
 	"apply.ErrSkipsDiffer":   "it stops a replica, as the cause of a consensus.ApplyError",

@@ -121,6 +121,9 @@ func (h *StoppedHost) queryWitnesses(
 					}
 				}
 			case <-ctx.Done():
+				if err := h.checkNotRefused(u); err != nil {
+					return got, err
+				}
 				return got, fmt.Errorf("%w at %s%s", ErrNoArbitrator, h.addressOf(u), h.linkError(u))
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -189,6 +190,9 @@ func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 				return err
 			}
 		case <-timeout.C:
+			if err := h.checkNotRefused(a.uuid); err != nil {
+				return err
+			}
 			if h.responded[a.uuid] {
 				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: "+
 					"if it runs an older version than this program, upgrade it; otherwise check its log",
@@ -199,6 +203,17 @@ func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			return fmt.Errorf("ask the arbitrator at %s for permission: %w", a.addr, context.Cause(ctx))
 		}
 	}
+}
+
+// checkNotRefused returns an error if arbitrator u is silent because it refuses this directory as stale (R42).
+// No override applies to that error.
+func (h *StoppedHost) checkNotRefused(u id.UUID) error {
+	for _, l := range h.net.Links() {
+		if l.Remote.UUID == u && errors.Is(l.Cause, peer.ErrOutdated) {
+			return fmt.Errorf("the arbitrator refuses this data directory as stale (%w): %s", l.Cause, alarm.SeeSalvage)
+		}
+	}
+	return nil
 }
 
 // linkError returns the connection error for u as a parenthesized suffix, or "" if there is none.

@@ -117,8 +117,20 @@ func (h *StoppedHost) adviseSalvage(cause error) error {
 		"see tnode help reference/rare-failures#rows-in-old-files", cause, old[0].Dir)
 }
 
-// open opens the Record and the WAL. The caller must call Close, even after an error.
-func (h *StoppedHost) open() (err error) {
+// open opens the Record and the WAL for a recovery. It refuses a stale directory (R42).
+// The caller must call Close, even after an error.
+func (h *StoppedHost) open() error {
+	if err := h.openRecord(); err != nil {
+		return err
+	}
+	if err := h.record.CheckRecoverable(); err != nil {
+		return err
+	}
+	return h.openLog()
+}
+
+// openRecord locks the data directory, and reads its Record.
+func (h *StoppedHost) openRecord() (err error) {
 	dir := h.config.DataDir
 	if _, err = os.Stat(dir); errors.Is(err, fs.ErrNotExist) { // do not create it, especially as root
 		return fmt.Errorf("there is no data directory %s: this host has never been in a cluster", dir)
@@ -126,12 +138,15 @@ func (h *StoppedHost) open() (err error) {
 	if h.record, err = record.Open(dir); err != nil {
 		return err
 	}
-	if err = h.record.CheckRecoverable(); err != nil {
-		return err
-	}
 	if h.record.Identity().Cluster == 0 {
 		return errors.New("this host has never been in a cluster: there is nothing to recover")
 	}
+	return nil
+}
+
+// openLog opens the WAL, and records this start. Call openRecord first.
+func (h *StoppedHost) openLog() (err error) {
+	dir := h.config.DataDir
 	if h.wal, err = consensus.OpenLog(dir, wal.OptionsFor(dir)); err != nil {
 		return fmt.Errorf("open WAL: %w", err)
 	}

@@ -45,7 +45,7 @@ type Salvaged struct {
 }
 
 // Salvage writes rows of a stopped host as a backup stream. It saves the old files of replaced
-// replicas. If the host is diverged or abandoned, or has lost its WAL or its metadata, it also saves the current replicas.
+// replicas. If the host is stale, diverged or abandoned, or has lost its WAL or its metadata, it also saves the current replicas.
 // An empty list of databases means all. It calls lost with a description of each loss that it finds.
 // Unless it returns an error, the stream is valid, even if some directories have failed.
 func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer, lost func(string)) (r Salvaged, err error) {
@@ -148,7 +148,10 @@ type source struct {
 
 // openForSalvage opens the data directory, and reads its newest metadata. It returns the directories to save.
 func (h *StoppedHost) openForSalvage() (sources []source, _ error) {
-	err := h.open()
+	if err := h.openRecord(); err != nil {
+		return nil, err
+	}
+	err := h.openLog()
 	lacksWAL := errors.As(err, new(*wal.DamageError)) || errors.Is(err, record.ErrStaleWAL)
 	if err != nil && !lacksWAL {
 		return nil, err
@@ -171,7 +174,8 @@ func (h *StoppedHost) openForSalvage() (sources []source, _ error) {
 		h.view = cached
 	}
 
-	if lacksWAL || lacksMetadata || h.isExcluded() || slices.ContainsFunc(h.record.Replicas(), h.hasLostLog) {
+	isStale := h.record.StaleReason() != "" // also if it is diverged or abandoned
+	if lacksWAL || lacksMetadata || isStale || slices.ContainsFunc(h.record.Replicas(), h.hasLostLog) {
 		for _, g := range slices.Sorted(maps.Keys(newInventory(h.record, h.groups).Replicas)) {
 			sources = append(sources, source{OldFiles: host.OldFiles{Dir: host.ReplicaDir(h.config.DataDir, g), Group: g}, current: true})
 		}
@@ -180,8 +184,8 @@ func (h *StoppedHost) openForSalvage() (sources []source, _ error) {
 		sources = append(sources, source{OldFiles: old})
 	}
 	if len(sources) == 0 {
-		return nil, errors.New("this host is neither diverged nor abandoned, has a usable WAL, and has no files of a replaced replica: " +
-			"start it, and use tnode backup")
+		return nil, errors.New("this host is not marked as stale, diverged or abandoned, has a usable WAL, " +
+			"and has no files of a replaced replica: start it, and use tnode backup; if it then reports a stale data directory, try again")
 	}
 	return sources, nil
 }

@@ -229,6 +229,12 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 		// An arbitrator that is needed, has its directory and answers should be connected too.
 		row.Rejection = in.arbitratorRejection(arb.UUID, answeredRecently && row.Unknown.IsZero() && v.NeedsArbitrator())
 	}
+
+	// It may serve the other hosts, and yet refuse one that was started with --trust-directory.
+	refusesThisHost := func(l peer.Link) bool { return l.Remote.UUID == arb.UUID && errors.Is(l.Cause, peer.ErrOutdated) }
+	if !row.Stale && slices.ContainsFunc(in.Links, refusesThisHost) {
+		row.Rejection = peer.ErrOutdated
+	}
 	if row.Rejection != nil {
 		row.Reason = "it does not serve this cluster: " + row.Rejection.Error()
 	}

@@ -176,9 +176,11 @@ func (o Overview) findHosts(add addFinding) {
 // a snapshot of a running host, so the remedy covers both.
 func (o Overview) adviseStale(dnode id.Host) string {
 	if !o.othersHaveAllRows(dnode) {
-		return keepDirectory + "; start all other machines, and see tnode help reference/alarms#stale_directory"
+		return keepDirectory + ", and start all other machines. If this advice remains, and no newer copy of that directory exists, " +
+			"save its rows with tnode salvage before any tnode recover: " + alarm.SeeSalvage
 	}
-	return "every database is served without it, so after a power cut, " + alarm.ReplaceHost + ". " +
+	return "every database is served without it, so after a power cut, stop tnode there, move the contents of its dataDir aside, " +
+		"turn off the write cache of its disk or use a new disk, and " + alarm.ReplaceHost + ". " +
 		"If it was restored from a copy and the original still exists, stop it and put the original back instead"
 }
 
@@ -250,6 +252,9 @@ func (o Overview) findLeaderless(add addFinding) {
 	}
 	action += ". If only the network has failed, another host may still be serving: run tnode status there"
 	recovery, wait := o.adviseRecovery(), o.explainPeerWait()
+	if slices.ContainsFunc(o.allGroups(), o.awaitsStaleHost) { // waiting does not help, and tnode recover may abandon the better copy
+		action, recovery = "resolve the alarm STALE_DIRECTORY first", ""
+	}
 	switch {
 	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self),
@@ -261,6 +266,9 @@ func (o Overview) findLeaderless(add addFinding) {
 	case len(offline) == 0 && recovery != "":
 		action = "a replica that may have had the newest writes has stopped or was replaced; " +
 			"if so, no election can succeed without its data"
+	case len(offline) == 0 && slices.ContainsFunc(o.allGroups(), GroupRow.isStopped):
+		action = "every replica has stopped, so there is no election: see the alarm FAULTY. If the logs are lost, " +
+			"tnode recover or tnode salvage can save the rows: see tnode help reference/rare-failures#the-wal-is-damaged"
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}
@@ -273,6 +281,11 @@ func (o Overview) findLeaderless(add addFinding) {
 	for _, object := range objects {
 		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action+recovery)
 	}
+}
+
+// awaitsStaleHost reports whether g has no leader, and a replica in a stale directory.
+func (o Overview) awaitsStaleHost(g GroupRow) bool {
+	return g.lacksLeader() && slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Stale && g.hasMember(d.ID) })
 }
 
 // replacesDnode reports whether a host of another cluster responds at the endpoint of a dnode.
@@ -405,7 +418,7 @@ func (o Overview) adviseFaulty(g GroupRow, m MemberRow) string {
 		return failing + ": stop tnode there, mount a new disk at its dataDir, and " + alarm.ReplaceHost
 	case m.ReplacedRecently:
 		return failing + ", but " + keepDirectory + "; " + help
-	case m.Irreplaceable:
+	case m.Irreplaceable, g.lacksLeader():
 		return leave + "; " + help
 	}
 	return leave + ": the replica restarts or is copied from the master by itself; if this alarm lasts a minute, " + help
@@ -473,6 +486,11 @@ func (g GroupRow) hasLeader() bool {
 
 // lacksLeader reports whether the group has been formed, and has no leader.
 func (g GroupRow) lacksLeader() bool { return g.Status == meta.Formed && !g.hasLeader() }
+
+// isStopped reports whether the group has data replicas, and all of them have stopped with a fault.
+func (g GroupRow) isStopped() bool {
+	return len(g.Members) > 0 && !slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Fault == "" })
+}
 
 // adviseOffline returns the remedy for an offline dnode.
 func (o Overview) adviseOffline(d DnodeRow) string {

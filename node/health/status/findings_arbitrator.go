@@ -88,7 +88,8 @@ func (o Overview) findMissingVotes(add addFinding) {
 	at := o.View.Arbitrator.EndPoint
 	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() && !o.arbitratorSilent() {
 		for _, d := range o.Dnodes {
-			if d.Status == DnodeReady && !d.Learner && !d.ReachesArbitrator {
+			isRefused := d.ID == o.Self && arb.Rejection != nil // findRejection has reported that
+			if d.Status == DnodeReady && !d.Learner && !d.ReachesArbitrator && !isRefused {
 				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID),
 					"it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
 					"check that host's log and the network path from it to the arbitrator's port, including its MTU")

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -20,9 +21,6 @@ func TestRecoveryAdvice(t *testing.T) {
 		"alone":          {func(o *Overview) { o.otherDies(); o.Arbitrator.Status = DnodeOffline }, true},
 		"other restored": {func(o *Overview) { o.View.Dnodes[1].UUID = id.UUID{9} }, true},
 		"other stopped":  {func(o *Overview) { o.Groups[0].Members[1].Fault = "corrupt" }, true},
-		"both stopped": {func(o *Overview) {
-			o.Groups[0].Members = []MemberRow{{Dnode: 1, Fault: "corrupt"}, {Dnode: 2, Fault: "corrupt"}}
-		}, false},
 	} {
 		o := healthy()
 		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
@@ -41,6 +39,38 @@ func TestRecoveryAdvice(t *testing.T) {
 		if named != c.want {
 			t.Errorf("%s: tnode recover is named: %t, want %t", name, named, c.want)
 		}
+	}
+}
+
+// A stale host never returns, and may have more rows than the host that tnode recover would keep.
+func TestStaleHostIsSalvagedBeforeARecovery(t *testing.T) {
+	for _, arbitrator := range []DnodeStatus{DnodeReady, DnodeOffline} {
+		o := healthy()
+		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
+		o.otherDies()
+		o.noMaster()
+		o.Dnodes[1].Stale, o.Arbitrator.Status = true, arbitrator
+
+		all := fmt.Sprint(o.Findings())
+		if strings.Contains(all, "Nothing is lost") || strings.Contains(all, "bring back dnode 2") {
+			t.Errorf("arbitrator %s: it advises waiting: %s", arbitrator, all)
+		}
+		if got := o.actionOf(alarm.StaleDirectory); !strings.Contains(got, "tnode salvage") {
+			t.Errorf("arbitrator %s: got %q, want tnode salvage", arbitrator, got)
+		}
+	}
+}
+
+func TestAdviceWhenEveryReplicaHasStopped(t *testing.T) {
+	o := healthy()
+	o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
+	o.noMaster()
+	o.Groups[0].Members = []MemberRow{{Dnode: 1, Fault: "its log is lost"}, {Dnode: 2, Fault: "its log is lost"}}
+	if got := o.actionOf(alarm.NoMaster); strings.Contains(got, "wait for") || !strings.Contains(got, "tnode recover") {
+		t.Errorf("NO_MASTER: got %q", got)
+	}
+	if got := o.actionOf(alarm.Faulty); strings.Contains(got, "by itself") {
+		t.Errorf("FAULTY: got %q", got)
 	}
 }
 

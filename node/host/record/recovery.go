@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -116,7 +117,8 @@ func (r *Record) EndRecovery(overrides bool) error {
 // another recovery, or has diverged, may be recovered with the arbitrator's permission.
 func (r *Record) CheckRecoverable() error {
 	if why := r.StaleReason(); why != "" && r.StaleCause() != peer.Abandoned && !r.Diverged() {
-		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered", why)
+		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered, but tnode salvage saves its rows; %s",
+			why, alarm.SeeSalvage)
 	}
 	return nil
 }
