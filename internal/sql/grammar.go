@@ -134,7 +134,8 @@ var Grammar = []Topic{{
 }, {
 	Name: "CREATE ALARM",
 	Syntax: `CREATE {ALARM [IF NOT EXISTS] | OR REPLACE ALARM} alarm ON [db.]table
-  WHEN {condition [FOR duration] [UNTIL condition] | [field] SILENT FOR duration}
+  WHEN {condition [FOR duration] [UNTIL condition]
+    | [field] SILENT FOR duration}
   [SINCE 'time']`,
 	Text: "Watches each series of a table, and sends an alert when the condition has held for the duration. " +
 		"A condition reads tags, and the last value of each field. The alarm clears when WHEN no longer holds, and UNTIL does. " +
