@@ -1,6 +1,7 @@
 package valuealarm
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -98,13 +99,16 @@ func (s *Service) Run(ctx context.Context) error {
 	defer running.Reconcile(ctx, nil)
 
 	var followedAt time.Time
+	var seen map[sql.TableName]*deliveries
 	for range loop.Every(ctx, time.Second) {
 		if !s.Leads() {
 			followedAt = time.Now()
 		}
 		var wanted map[string]func(context.Context)
 		if time.Since(followedAt) > takeoverPause {
-			wanted = s.watchers()
+			wanted, seen = s.watchers(seen)
+		} else {
+			seen = nil
 		}
 		running.Reconcile(ctx, wanted)
 	}
@@ -112,11 +116,11 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // watchers returns the watchers that the leader runs. A changed alarm changes the key of its table's watcher, which then
-// starts again as after a failover.
-func (s *Service) watchers() map[string]func(context.Context) {
+// starts again as after a failover, except that it keeps its deliveries. seen is the second result of the previous call.
+func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(context.Context), map[sql.TableName]*deliveries) {
 	view := s.Host.View()
 	if len(view.Alarms) == 0 || view.IsRebuilding(false) { // a rebuild restores the targets last
-		return nil
+		return nil, nil
 	}
 
 	byTable := map[sql.TableName][]meta.Alarm{}
@@ -125,16 +129,19 @@ func (s *Service) watchers() map[string]func(context.Context) {
 	}
 	wanted := map[string]func(context.Context){}
 	hasNotes := view.Level.Has(level.Sixth)
-	for _, alarms := range byTable {
+	kept := map[sql.TableName]*deliveries{}
+	for name, alarms := range byTable {
+		d := cmp.Or(seen[name], &deliveries{})
+		kept[name] = d
 		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) {
-			w := &watcher{Service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*rate.Bucket{}}
+			w := &watcher{Service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*rate.Bucket{}, deliveries: d}
 			for _, a := range alarms {
 				w.buckets[a.Name] = &rate.Bucket{}
 			}
 			w.run(ctx)
 		}
 	}
-	return wanted
+	return wanted, kept
 }
 
 // report records the outcome of a pass for one alarm.

@@ -47,7 +47,6 @@ type watcher struct {
 	outages []period
 	uptime  period // the current one, up to the end of the last pass
 
-	passedAt   int64 // the time of the last pass
 	upgradedAt int64 // the end of the last evaluation without notes, or zero
 
 	cursors   map[id.Group]hlc.Timestamp // up to which the notes were read; nil until the first pass
@@ -57,8 +56,14 @@ type watcher struct {
 	owedSince int64                      // the rows that were stored before this time have left no debt
 	hurries   bool                       // the next pass should follow soon
 
-	// These fields outlast a load, but not a failover.
+	*deliveries
+}
+
+// deliveries is what this host has seen of the senders of a table. It outlasts a load and a change of the table's alarms,
+// but not a failover. It belongs to the table's running watcher.
+type deliveries struct {
 	senders        map[string]*sender // by child table; nil until the first pass
+	passedAt       int64              // the time of the last pass
 	lateness       int64              // of the table; it stands in for that of a sender without deliveries
 	measuringSince int64              // the time of the first pass
 }

@@ -38,9 +38,9 @@ type site struct {
 	alerts []string
 }
 
-func startSite(t *testing.T, hosts int) *site {
+func startSite(t *testing.T, hosts int, config ...string) *site {
 	t.Parallel()
-	s := &site{Cluster: testhost.New(t, hosts).Start(), began: time.Now()}
+	s := &site{Cluster: testhost.New(t, hosts, config...).Start(), began: time.Now()}
 	s.Exec(fmt.Sprint("CREATE DATABASE plant VGROUPS 2 REPLICA ", hosts))
 
 	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -1,0 +1,27 @@
+package hosttest
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// startSlowSite has an alarm on a table in which one device's clock is an hour slow, and a punctual tank that is high.
+func startSlowSite(t *testing.T, hosts int) *site {
+	s := startSite(t, hosts)
+	s.write("tanks,tank=punctual level=50", s.ago(2*time.Hour, "tanks,tank=slow level=50"))
+	s.create("full ON plant.tanks WHEN level > 90 FOR 20s")
+	for range 2 {
+		s.write(fmt.Sprint("tanks,tank=slow level=50 ", time.Now().Add(-time.Hour).UnixMilli()))
+		s.awaitReplay()
+	}
+	s.write("tanks,tank=punctual level=95")
+	s.awaitReplay()
+	return s
+}
+
+func TestNewAlarmDoesNotDelayAnother(t *testing.T) {
+	s := startSlowSite(t, 1)
+	s.Exec("CREATE ALARM empty ON plant.tanks WHEN level < 1")
+	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
+}
