@@ -165,6 +165,32 @@ func (p *pass) collectDebts(ctx context.Context) error {
 		}
 	}
 	p.cursors = cursors
+	return p.findPunctual(ctx, groups, db.Groups)
+}
+
+// findPunctual sets p.wasPunctual in the first pass after a failover. The lateness of the table does not stand in for
+// a series that is known to have received no late row for maxBatching. groups are those of all that have the table.
+func (p *pass) findPunctual(ctx context.Context, groups, all []id.Group) error {
+	if p.senders != nil || p.lateness <= int64(window) { // the notes do not show a smaller lateness
+		return nil
+	}
+
+	p.wasPunctual = map[string]bool{}
+	request := lateRequest{Table: p.name.Name, After: hlc.Timestamp(p.now - int64(maxBatching)), RevisedAfter: hlc.Timestamp(p.now)}
+	for _, g := range groups {
+		notes, err := p.fetchNotes(ctx, g, request)
+		if err != nil {
+			return err
+		}
+		for child := range p.reader.series {
+			if route.ShardOf(child, all) == g {
+				p.wasPunctual[child] = notes.Complete
+			}
+		}
+		for _, t := range notes.Tables {
+			delete(p.wasPunctual, t.Name)
+		}
+	}
 	return nil
 }
 

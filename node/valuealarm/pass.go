@@ -38,9 +38,10 @@ type pass struct {
 	watchedSince int64 // the earliest of the rules
 
 	// Only collectDebts and payDebts set these fields.
-	revised  map[string]int64 // the time of the last DELETE or SET TAG, by child table
-	keptFrom int64            // older rows have expired
-	paid     []payment
+	revised     map[string]int64 // the time of the last DELETE or SET TAG, by child table
+	keptFrom    int64            // older rows have expired
+	paid        []payment
+	wasPunctual map[string]bool // see findPunctual
 }
 
 func (p *pass) run(ctx context.Context) (err error) {
@@ -137,6 +138,9 @@ func (p *pass) noteDeliveries() {
 		s := p.senders[child]
 		if s == nil {
 			s = &sender{newestAge: p.now - rows.last, previous: p.lateness, usual: p.lateness}
+			if p.wasPunctual[child] {
+				s.usual = 0
+			}
 			p.senders[child] = s
 		}
 

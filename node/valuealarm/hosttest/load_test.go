@@ -2,6 +2,7 @@ package hosttest
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -23,5 +24,13 @@ func startSlowSite(t *testing.T, hosts int) *site {
 func TestNewAlarmDoesNotDelayAnother(t *testing.T) {
 	s := startSlowSite(t, 1)
 	s.Exec("CREATE ALARM empty ON plant.tanks WHEN level < 1")
+	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
+}
+
+func TestFailoverDoesNotDelayPunctualSeries(t *testing.T) {
+	s := startSlowSite(t, 2)
+	s.AwaitHealthy()
+	s.awaitReplay()
+	s.Hosts[slices.Index(s.Column("SHOW MNODES", "role"), "master")].Stop()
 	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
 }
