@@ -55,8 +55,16 @@ func (n *news) with(reports []report, urgent bool) *news {
 	return n
 }
 
-func (n *news) hasPastTrips() bool {
-	return slices.ContainsFunc(n.reports, func(r report) bool { return r.alertState() == past })
+// splitPast separates the reports of past trips from the others.
+func splitPast(reports []report) (over, current []report) {
+	for _, r := range reports {
+		if r.alertState() == past {
+			over = append(over, r)
+		} else {
+			current = append(current, r)
+		}
+	}
+	return over, current
 }
 
 func (r report) alertState() phase {

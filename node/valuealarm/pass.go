@@ -239,15 +239,19 @@ func (p *pass) checkCurrent(ctx context.Context) error {
 // record writes the alerts, the changes of the history and the uptime, in this order (A4).
 func (p *pass) record(ctx context.Context) error {
 	var history []ingest.TableRows
-	alerts := map[string]*news{}
+	pastNews, presentNews := map[string]*news{}, map[string]*news{}
 	for _, child := range slices.Sorted(maps.Keys(p.tracks)) {
 		for name, t := range p.tracks[child] {
 			p.finish(child, t)
 			for _, c := range t.corrections(child) {
 				history = append(history, c.row())
 			}
-			if reports := t.news(child, p.now, p.hasNotes); len(reports) > 0 {
-				alerts[name] = alerts[name].with(reports, take(&t.chatter, seriesBurst, seriesInterval))
+			over, current := splitPast(t.news(child, p.now, p.hasNotes))
+			if len(over) > 0 {
+				pastNews[name] = pastNews[name].with(over, take(&t.chatter.past, seriesBurst, seriesInterval))
+			}
+			if len(current) > 0 {
+				presentNews[name] = presentNews[name].with(current, take(&t.chatter.present, seriesBurst, seriesInterval))
 			}
 			if t.isIdle() {
 				delete(p.tracks[child], name)
@@ -260,11 +264,15 @@ func (p *pass) record(ctx context.Context) error {
 
 	var rows []ingest.TableRows
 	p.hurries = len(p.noted)+len(p.doubted) > 0
-	for name, n := range alerts {
-		n.urgent = n.urgent && take(p.buckets[name], alarmBurst, alarmInterval)
-		if n.urgent && n.hasPastTrips() {
+	for name, n := range pastNews {
+		n.urgent = n.urgent && take(&p.buckets[name].past, alarmBurst, alarmInterval)
+		if n.urgent {
 			p.hurries = true // the next part of a backlog can then join the message
 		}
+		rows = append(rows, p.outboxRows(n)...)
+	}
+	for name, n := range presentNews {
+		n.urgent = n.urgent && take(&p.buckets[name].present, alarmBurst, alarmInterval)
 		rows = append(rows, p.outboxRows(n)...)
 	}
 	rows = append(rows, history...)
@@ -295,6 +303,15 @@ func (p *pass) finish(child string, t *track) {
 	if t.phase == raised && (rows == nil || rows.last == 0 || t.isOut) {
 		t.emit(state{p.ending(gone), max(p.now, t.since+1)})
 	}
+}
+
+// buckets limit the urgent alerts of a series or an alarm. Those about past trips have their own limit, so that a backlog
+// does not delay the next alarm.
+type buckets struct{ past, present rate.Bucket }
+
+func (b *buckets) areFull() bool {
+	now := time.Now()
+	return b.past.Debt(now) == 0 && b.present.Debt(now) == 0
 }
 
 // take takes a token from a bucket that holds up to burst, and gains one in each interval.

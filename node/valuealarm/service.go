@@ -16,7 +16,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -134,9 +133,9 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 		d := cmp.Or(seen[name], &deliveries{})
 		kept[name] = d
 		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) {
-			w := &watcher{Service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*rate.Bucket{}, deliveries: d}
+			w := &watcher{Service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*buckets{}, deliveries: d}
 			for _, a := range alarms {
-				w.buckets[a.Name] = &rate.Bucket{}
+				w.buckets[a.Name] = &buckets{}
 			}
 			w.run(ctx)
 		}

@@ -3,8 +3,6 @@ package valuealarm
 import (
 	"slices"
 	"time"
-
-	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file compares the result of a replay with the history.
@@ -15,8 +13,8 @@ const lateAlert = time.Minute
 // A track follows one alarm of one series. A series that is normal and has no recent event needs none.
 type track struct {
 	machine
-	label   string      // of the series, as the history last had it
-	chatter rate.Bucket // limits its urgent alerts
+	label   string  // of the series, as the history last had it
+	chatter buckets // limits its urgent alerts
 
 	// These fields belong to the current pass.
 	rule     *rule
@@ -151,5 +149,5 @@ func (t *track) describe(child string, e event) change {
 func (t *track) isIdle() bool {
 	isUnused := t.settled.state == t.rule.initialState()
 	isCalm := t.settled.phase == normal && (t.settled.held == 0 || t.last.at == 0)
-	return (isUnused || isCalm) && t.chatter.Debt(time.Now()) == 0
+	return (isUnused || isCalm) && t.chatter.areFull()
 }

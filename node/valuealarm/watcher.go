@@ -9,7 +9,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 )
@@ -38,7 +37,7 @@ type watcher struct {
 	*Service
 	hasNotes bool // the cluster has level 6, so its vnodes note late rows
 	alarms   []meta.Alarm
-	buckets  map[string]*rate.Bucket // limit the urgent alerts of each alarm
+	buckets  map[string]*buckets // limit the urgent alerts of each alarm
 
 	// load sets these fields.
 	table

@@ -34,3 +34,17 @@ func TestFailoverDoesNotDelayPunctualSeries(t *testing.T) {
 	s.Hosts[slices.Index(s.Column("SHOW MNODES", "role"), "master")].Stop()
 	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
 }
+
+func TestPastTripsDoNotDelayPresentOnes(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(time.Hour, "cold,room=3 temp=4"))
+	s.create("too_warm ON plant.cold WHEN temp > 8")
+	for part := range 7 {
+		s.write(s.trip("3", time.Duration(30-part)*time.Minute)...)
+		s.awaitReplay()
+	}
+
+	s.write("cold,room=3 temp=13")
+	s.AwaitCells("SELECT urgent FROM alarm_log.outbox WHERE state = 'raised'", "true")
+	s.CheckCells("SELECT COUNT(*) FROM alarm_log.outbox WHERE state = 'past' AND urgent", "6")
+}
