@@ -40,6 +40,8 @@ type debt struct {
 	from     int64
 	arrivals []arrival
 	checked  int64 // watcher.checked when the debt arose
+
+	postponedTo int64 // if not zero, the series is replayed alone, after the others
 }
 
 // An arrival is an apply.Arrival in nanoseconds.
@@ -244,7 +246,7 @@ func (p *pass) addDebt(t apply.LateTable, isExact bool) {
 func (p *pass) payDebts(ctx context.Context) (deferred, err error) {
 	isRevised := func(child string) bool { return p.revised[child] >= p.from }
 	var old []seriesGroup
-	for _, group := range groupByAge(p.startsOf(p.noted), p.now) {
+	for _, group := range groupByAge(p.startsOf(p.noted, false), p.now) {
 		switch {
 		case slices.ContainsFunc(group.names, isRevised): // the window has ignored the revision, so its result is wrong
 			if err := p.replayAgain(ctx, group, p.noted); err != nil {
@@ -265,17 +267,21 @@ func (p *pass) payDebts(ctx context.Context) (deferred, err error) {
 		deferred = p.replayAgain(ctx, group, p.noted)
 	}
 
-	for i, group := range groupByAge(p.startsOf(p.doubted), p.now) {
+	for i, group := range groupByAge(p.startsOf(p.doubted, false), p.now) {
 		if deferred != nil || i > 0 && time.Now().After(deadline) {
 			break
 		}
 		deferred = p.replayAgain(ctx, group, p.doubted)
 	}
+	if deferred == nil {
+		deferred = p.payPostponed(ctx, deadline)
+	}
 	return deferred, nil
 }
 
-// startsOf returns the time from which each debt needs a replay. It removes those for which nothing can change.
-func (p *pass) startsOf(all debts) map[string]int64 {
+// startsOf returns the time from which each debt needs a replay, either for the postponed debts or for the others.
+// It removes those for which nothing can change.
+func (p *pass) startsOf(all debts, postponed bool) map[string]int64 {
 	oldest, start, frozen := p.now-int64(maxAge), p.from, p.from
 	for _, u := range p.rules {
 		start, frozen = min(start, u.start), min(frozen, max(u.start, u.frozen))
@@ -292,9 +298,10 @@ func (p *pass) startsOf(all debts) map[string]int64 {
 		}
 
 		isInWindow := from >= p.from && p.revised[child] < p.from && len(d.arrivals) == 0
+		canWait := d.postponedTo != 0 && p.revised[child] < p.from
 		if isInWindow {
 			delete(all, child)
-		} else {
+		} else if canWait == postponed {
 			starts[child] = from
 		}
 	}

@@ -41,6 +41,7 @@ type pass struct {
 	revised     map[string]int64 // the time of the last DELETE or SET TAG, by child table
 	keptFrom    int64            // older rows have expired
 	paid        []payment
+	pastTrips   int             // the new trips that their replays have found
 	wasPunctual map[string]bool // see findPunctual
 }
 
@@ -168,7 +169,12 @@ func (p *pass) noteDeliveries() {
 // settleDebts removes the debts that this pass has paid, and advances p.checked as far as the others allow.
 func (p *pass) settleDebts() {
 	for _, paid := range p.paid {
-		delete(paid.of, paid.child)
+		if from := p.resumeAt(paid.child); from != never {
+			d := paid.of[paid.child]
+			d.from, d.postponedTo = from, p.now
+		} else {
+			delete(paid.of, paid.child)
+		}
 	}
 
 	p.checked, p.owedSince = p.now, p.now

@@ -77,7 +77,7 @@ func (r *replay) trackOf(child string, u *rule) *track {
 func (r *replay) rewind(t *track, u *rule) {
 	t.machine = newMachine(&u.timing, t.settled, r.from-1)
 	t.rule, t.heldThen = u, t.held
-	t.isOut, t.recorded = false, nil
+	t.isOut, t.recorded, t.resumeAt = false, nil, 0
 	r.reader.memory.Charge(trackBytes)
 }
 
@@ -139,6 +139,7 @@ func (r *replay) observeRow(t *track, b *batch, row int) {
 	t.observe(s)
 	if len(t.events) > known {
 		r.reader.memory.Charge(int64(len(t.events)-known) * eventBytes)
+		r.postponeTrips(t, known)
 	}
 }
 

@@ -21,6 +21,7 @@ type track struct {
 	heldThen int64    // position.held at the end of the previous pass's settled time
 	isOut    bool     // the tags of the series rule the condition out
 	recorded []change // what the history has for the replayed time, in time order
+	resumeAt int64    // the start of the first trip that is left to a later pass, or zero
 }
 
 // A report is a change for an alert.

@@ -48,3 +48,24 @@ func TestPastTripsDoNotDelayPresentOnes(t *testing.T) {
 	s.AwaitCells("SELECT urgent FROM alarm_log.outbox WHERE state = 'raised'", "true")
 	s.CheckCells("SELECT COUNT(*) FROM alarm_log.outbox WHERE state = 'past' AND urgent", "6")
 }
+
+// flap returns the rows of a number of trips of room 3, which begin ten hours ago.
+func (s *site) flap(trips int) (lines []string) {
+	for i := range trips {
+		age := 10*time.Hour - time.Duration(i)*4*time.Second
+		lines = append(lines, s.ago(age, "cold,room=3 temp=12"), s.ago(age-2*time.Second, "cold,room=3 temp=4"))
+	}
+	return lines
+}
+
+func TestFlappingBacklogIsReplayedInParts(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(20*time.Hour, "cold,room=3 temp=4"), s.ago(20*time.Hour, "cold,room=4 temp=4"))
+	s.create("too_warm ON plant.cold WHEN temp > 8 FOR 1s")
+
+	s.write(slices.Concat(s.flap(6000), s.trip("4", 19*time.Hour))...)
+	s.awaitReplay()
+	s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=3' GROUP BY state", "6000 6000")
+	s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=4'", "2")
+	s.CheckCells("SELECT SUM(trips), MAX(trips) < 3000, COUNT(*) = COUNT(trips) FROM alarm_log.outbox", "6001 true true")
+}
