@@ -19,7 +19,7 @@
 // # Invariants
 //
 //   - A1. Once the debts are paid, the history equals a replay of all rows in time order, if none was later than maxAge.
-//     A late row can disprove an event, which is then marked as withdrawn.
+//     A late row can disprove an event, which is then marked as withdrawn. A debt whose replay keeps failing is given up (postpone.go).
 //   - A2. Only arriving rows change past events. A replay follows the history where the condition is unknown, and
 //     before the series' last DELETE or SET TAG, or the alarm's restore or upgrade, except around rows that are known to
 //     have arrived. Nothing changes the events before an alarm was created or replaced.

@@ -41,7 +41,9 @@ type debt struct {
 	arrivals []arrival
 	checked  int64 // watcher.checked when the debt arose
 
-	postponedTo int64 // if not zero, the series is replayed alone, after the others
+	postponedTo int64 // if not zero, the series is replayed alone, after the others, and not before this time
+	failures    int   // of its last replays
+	err         error // of the last one
 }
 
 // An arrival is an apply.Arrival in nanoseconds.
@@ -241,19 +243,20 @@ func (p *pass) addDebt(t apply.LateTable, isExact bool) {
 	}
 }
 
-// payDebts replays series until its time is up. It returns the error of a replay that can be left to a later pass as
-// deferred, so that old rows that cannot be read do not stop the punctual alarms.
-func (p *pass) payDebts(ctx context.Context) (deferred, err error) {
+// payDebts replays series until its time is up. It postpones a replay that fails, so that old rows that cannot be read
+// do not stop the punctual alarms. The other old debts then wait for one pass, because that replay may hold all memory.
+func (p *pass) payDebts(ctx context.Context) error {
+	ok := true
 	isRevised := func(child string) bool { return p.revised[child] >= p.from }
 	var old []seriesGroup
 	for _, group := range groupByAge(p.startsOf(p.noted, false), p.now) {
 		switch {
 		case slices.ContainsFunc(group.names, isRevised): // the window has ignored the revision, so its result is wrong
 			if err := p.replayAgain(ctx, group, p.noted); err != nil {
-				return nil, err
+				return err
 			}
 		case group.from >= p.now-int64(maxCatchUp): // a slow clock or a gateway is always this late, so it cannot wait
-			deferred = cmp.Or(deferred, p.replayAgain(ctx, group, p.noted))
+			ok = p.tryReplay(ctx, group, p.noted) && ok
 		default:
 			old = append(old, group)
 		}
@@ -261,22 +264,22 @@ func (p *pass) payDebts(ctx context.Context) (deferred, err error) {
 
 	deadline := time.Now().Add(replayBudget)
 	for _, group := range old {
-		if deferred != nil || time.Now().After(deadline) {
+		if !ok || time.Now().After(deadline) {
 			break
 		}
-		deferred = p.replayAgain(ctx, group, p.noted)
+		ok = p.tryReplay(ctx, group, p.noted)
 	}
 
 	for i, group := range groupByAge(p.startsOf(p.doubted, false), p.now) {
-		if deferred != nil || i > 0 && time.Now().After(deadline) {
+		if !ok || i > 0 && time.Now().After(deadline) {
 			break
 		}
-		deferred = p.replayAgain(ctx, group, p.doubted)
+		ok = p.tryReplay(ctx, group, p.doubted)
 	}
-	if deferred == nil {
-		deferred = p.payPostponed(ctx, deadline)
+	if ok {
+		p.payPostponed(ctx, deadline)
 	}
-	return deferred, nil
+	return nil
 }
 
 // startsOf returns the time from which each debt needs a replay, either for the postponed debts or for the others.

@@ -45,19 +45,18 @@ type pass struct {
 	wasPunctual map[string]bool // see findPunctual
 }
 
-func (p *pass) run(ctx context.Context) (err error) {
+func (p *pass) run(ctx context.Context) error {
 	settleAt := max(p.from, p.now-int64(window))
 	p.compileRules(settleAt)
 	if err := p.replayWindow(ctx); err != nil {
 		return err
 	}
 
-	var deferred error
 	if p.hasNotes {
 		if err := p.collectDebts(ctx); err != nil {
 			return err
 		}
-		if deferred, err = p.payDebts(ctx); err != nil {
+		if err := p.payDebts(ctx); err != nil {
 			return err
 		}
 	}
@@ -72,6 +71,7 @@ func (p *pass) run(ctx context.Context) (err error) {
 		return err
 	}
 	p.from, p.passedAt = settleAt, p.now
+	deferred := p.replayError()
 	for _, u := range p.rules {
 		p.report(u.Alarm, partial[u.Name], deferred)
 	}
@@ -171,7 +171,7 @@ func (p *pass) settleDebts() {
 	for _, paid := range p.paid {
 		if from := p.resumeAt(paid.child); from != never {
 			d := paid.of[paid.child]
-			d.from, d.postponedTo = from, p.now
+			*d = debt{from: from, arrivals: d.arrivals, checked: d.checked, postponedTo: p.now}
 		} else {
 			delete(paid.of, paid.child)
 		}

@@ -3,9 +3,14 @@ package valuealarm
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file keeps a series whose replay is large, or fails, from delaying the punctual alerts and the other series.
@@ -15,6 +20,10 @@ const (
 	// minTrackEvents, so that an ordinary backlog does not wait for a flapping one.
 	maxPastTrips   = 2500
 	minTrackEvents = 20
+
+	// A replay that has failed is tried again after retryPause, and is given up after maxFailures.
+	retryPause  = time.Minute
+	maxFailures = 10
 )
 
 // postponeTrips leaves the trips that have ended in t.events[known:] to a later pass, if this one has found enough.
@@ -54,7 +63,7 @@ func (p *pass) resumeAt(child string) int64 {
 
 // payPostponed replays the series of postponed debts one by one, those that have waited longest first. It replays
 // one even after the deadline.
-func (p *pass) payPostponed(ctx context.Context, deadline time.Time) error {
+func (p *pass) payPostponed(ctx context.Context, deadline time.Time) {
 	type turn struct {
 		payment
 		from int64
@@ -72,18 +81,58 @@ func (p *pass) payPostponed(ctx context.Context, deadline time.Time) error {
 		replayed[paid.child] = true
 	}
 	for _, t := range turns {
-		if replayed[t.child] {
+		if replayed[t.child] || t.of[t.child].postponedTo > p.now {
 			continue
 		}
 		replayed[t.child] = true
 
 		group := seriesGroup{[]string{t.child}, t.from - t.from%int64(time.Millisecond)}
-		if err := p.replayAgain(ctx, group, t.of); err != nil {
-			return err
-		}
-		if time.Now().After(deadline) {
-			break
+		if !p.tryReplay(ctx, group, t.of) || time.Now().After(deadline) {
+			return
 		}
 	}
-	return nil
+}
+
+// tryReplay is like replayAgain, but postpones the debts after an error. It reports whether the replay has succeeded.
+func (p *pass) tryReplay(ctx context.Context, group seriesGroup, all debts) bool {
+	err := p.replayAgain(ctx, group, all)
+	if err == nil {
+		return true
+	}
+	if outcome.Coded(err).Code == errcode.NoMemory { // its advice is for the author of a query
+		err = errors.New("they and their events need too much memory; raise statementMemory")
+	}
+
+	for _, child := range group.names {
+		label := child
+		if s := p.reader.series[child]; s != nil {
+			label = p.reader.label(s)
+		}
+
+		d := all[child]
+		d.failures++
+		d.err = fmt.Errorf("replay the rows of the series %s since %s: %w", label, p.formatTime(group.from), err)
+		d.postponedTo = p.now
+		if len(group.names) == 1 { // in a larger group, another series may be the cause
+			d.postponedTo += int64(retryPause)
+		}
+		if d.failures >= maxFailures {
+			p.Log.Warn("late rows not evaluated; their trips are missing from the history", "table", p.name.String(), "err", d.err)
+			delete(all, child)
+		}
+	}
+	return false
+}
+
+// replayError returns the error of the debt that has failed most often, or nil.
+func (p *pass) replayError() error {
+	worst := &debt{}
+	for _, all := range []debts{p.noted, p.doubted} {
+		for _, d := range all {
+			if d.failures > worst.failures {
+				worst = d
+			}
+		}
+	}
+	return worst.err
 }

@@ -3,6 +3,7 @@ package hosttest
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -68,4 +69,29 @@ func TestFlappingBacklogIsReplayedInParts(t *testing.T) {
 	s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=3' GROUP BY state", "6000 6000")
 	s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=4'", "2")
 	s.CheckCells("SELECT SUM(trips), MAX(trips) < 3000, COUNT(*) = COUNT(trips) FROM alarm_log.outbox", "6001 true true")
+}
+
+func TestFailingReplayHoldsUpNoOther(t *testing.T) {
+	s := startSite(t, 1, "statementMemory 64MiB")
+	s.write(s.ago(20*time.Hour, "cold,room=3 temp=4"), s.ago(20*time.Hour, "cold,room=4 temp=4"))
+	s.create("too_warm ON plant.cold WHEN temp > 8")
+
+	// The replay of room 3 must hold its history, which is too large.
+	s.write(s.flap(1)...)
+	s.awaitReplay()
+	history := s.Column("SELECT tbname FROM alarm_log.history LIMIT 1", "tbname")[0]
+	for part := range 8 {
+		var rows strings.Builder
+		for i := range 10_000 {
+			fmt.Fprintf(&rows, "(%d, 'cleared')", s.began.Add(-9*time.Hour).UnixNano()+int64(part*10_000+i))
+		}
+		s.Exec(fmt.Sprintf("INSERT INTO alarm_log.%s (ts, state) VALUES %s", history, &rows))
+	}
+
+	s.write(slices.Concat(s.trip("3", 11*time.Hour), s.trip("4", 19*time.Hour))...)
+	s.AwaitCells("SELECT state FROM alarm_log.history WHERE series = 'room=4'", "raised cleared")
+	reason := s.Column("SHOW ALARM RULES", "error")[0]
+	if !strings.Contains(reason, "room=3") || strings.Contains(reason, "LIMIT") {
+		t.Errorf("the error is %q, want one that names the series and gives no advice for queries", reason)
+	}
 }
