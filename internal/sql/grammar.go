@@ -140,6 +140,7 @@ var Grammar = []Topic{{
 	Text: "Watches each series of a table, and sends an alert when the condition has held for the duration. " +
 		"A condition reads tags, and the last value of each field. The alarm clears when WHEN no longer holds, and UNTIL does. " +
 		"OR REPLACE changes an alarm from now on, and keeps its raised series. " +
+		"SINCE backdates the alarm, so that trips since then count, for up to a day. " +
 		"The result lists the series that had ended before the alarm was created, or before SINCE. " +
 		"They are ignored until their next row. " +
 		"It needs READ on the table and WRITE on its database. See tnode help data/alarms.",

@@ -193,9 +193,15 @@ func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAl
 		// Only an outbox with such an alert is sure to have the column.
 		newest := due[len(due)-1].queued
 		statement := fmt.Sprintf("SELECT SUM(trips) %s AND alarm = %s AND ts <= %d", unsent, text(alert.Alarm).SQL(), newest)
-		if err := s.query(ctx, statement, func(row []sql.Value) { alert = combinePast(due, row[0].Int) }); err != nil {
+		var trips int64
+		if err := s.query(ctx, statement, func(row []sql.Value) { trips = row[0].Int }); err != nil {
 			return nil, err
 		}
+		active, err := s.activeLines(ctx, alert.Alarm)
+		if err != nil {
+			return nil, err
+		}
+		alert = combinePast(due, trips, active)
 	}
 	if a, ok := view.Alarm(alert.Alarm); ok {
 		alert.Lines = append(alert.Lines, "", string(a.Text))
@@ -208,6 +214,18 @@ func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAl
 		return s.write(ctx, []ingest.TableRows{outboxRow(target, []string{"ts", "sent"}, sent)})
 	}
 	return &alert, nil
+}
+
+// activeLines describes the start of each raised series of an alarm.
+func (s *Service) activeLines(ctx context.Context, name string) (lines []string, _ error) {
+	a, _ := s.Host.View().Alarm(name)
+	err := s.eachRaised(ctx, "alarm = "+text(name).SQL(), func(c change) {
+		if c.isOf(a) {
+			lines = append(lines, s.line(report{change: c}))
+		}
+	})
+	slices.Sort(lines)
+	return lines, err
 }
 
 // nextDue returns the alerts of one alarm that make up the next message, or nil. all is in time order.
@@ -245,9 +263,9 @@ func nextDue(all []waiting, now int64) []waiting {
 	return nil
 }
 
-// combinePast makes one message of alerts about a number of past trips. Its state is raised, because it says nothing
-// about the present: the same series may be raised again.
-func combinePast(alerts []waiting, trips int64) notify.ValueAlert {
+// combinePast makes one message of alerts about a number of past trips. It may be the last message about a series that
+// is raised again, so its state is raised, and it lists active, the result of activeLines.
+func combinePast(alerts []waiting, trips int64, active []string) notify.ValueAlert {
 	combined := alerts[0].ValueAlert
 	combined.State, combined.Lines = string(raised), nil
 	for _, w := range alerts {
@@ -257,15 +275,22 @@ func combinePast(alerts []waiting, trips int64) notify.ValueAlert {
 	if more := trips - int64(len(combined.Lines)); more > 0 {
 		combined.Lines = append(combined.Lines, fmt.Sprintf("and %d more: see %s", more, historyTable))
 	}
-	combined.Lines = append(combined.Lines, "", "This reports the past. SHOW VALUE ALARMS lists what is active now.")
+
+	present := ""
+	if len(active) > 0 {
+		present = fmt.Sprintf("; %d series active now", len(active))
+		combined.Lines = append(combined.Lines, "", "Active now:")
+		combined.Lines = append(combined.Lines, active[:min(len(active), maxLines)]...)
+	}
+	combined.Lines = append(combined.Lines, "", "This report clears nothing. SHOW VALUE ALARMS lists all that is active now.")
 
 	if slices.ContainsFunc(alerts, func(w waiting) bool { return w.Object != combined.Object }) {
 		combined.Object += " and others"
 	}
 	if trips == 1 {
-		combined.Object += " (late report of 1 past trip)"
+		combined.Object += " (late report of 1 past trip" + present + ")"
 	} else {
-		combined.Object += fmt.Sprintf(" (late report of %d past trips)", trips)
+		combined.Object += fmt.Sprintf(" (late report of %d past trips%s)", trips, present)
 	}
 	return combined
 }

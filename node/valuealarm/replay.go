@@ -128,7 +128,12 @@ func (r *replay) observe(ctx context.Context, b *batch) error {
 func (r *replay) observeRow(t *track, b *batch, row int) {
 	s, isOut := t.rule.sample(b, row)
 	t.isOut = isOut
-	if s.at == t.last.at { // the row lacks the field that SILENT watches
+
+	// A series that still sends rows has not ended, however old the value that SILENT watches is.
+	isIgnored := t.state == t.rule.initialState() && s.at != 0 && s.at <= t.since
+	if isIgnored && b.times[row] > t.since {
+		t.since = s.at - 1
+	} else if s.at == t.last.at { // the row lacks the field that SILENT watches
 		return
 	}
 	if b.series[row].firstNew == s.at { // punctual rows have no notes

@@ -143,10 +143,8 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 		all, err := r.seriesBefore(ctx, "", s.now()+int64(time.Millisecond))
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			last := all[name].last
-			if u.timed >= 0 {
-				last = all[name].valueTimes[u.timed]
-			}
-			if last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
+			isWatched := u.timed < 0 || all[name].valueTimes[u.timed] != 0
+			if isWatched && last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
 				ended.AddRow(clipped(r.label(all[name]), textBytes), listedTime(last))
 			}
 		}

@@ -47,7 +47,7 @@ func TestBacklogBehindLiveRows(t *testing.T) {
 
 	s.write(append(s.trip("3", 400*time.Second), s.ago(5*time.Minute, "cold,room=4 temp=12"))...)
 	s.awaitPass()
-	s.expectSubjects("raised: too_warm room=4 (late)", "raised: too_warm room=3 (late report of 1 past trip)")
+	s.expectSubjects("raised: too_warm room=4 (late)", "raised: too_warm room=3 (late report of 1 past trip; 1 series active now)")
 	s.expectHistory("room=3", "raised 6m30s, cleared 6m20s")
 
 	// Still older rows shift one trip, which is no news, and disprove the other.
@@ -56,6 +56,19 @@ func TestBacklogBehindLiveRows(t *testing.T) {
 	s.expectSubjects("cleared: too_warm room=4")
 	s.expectHistory("room=3", "raised 6m35s, withdrawn 6m30s, cleared 6m20s")
 	s.expectHistory("room=4", "withdrawn 4m50s")
+}
+
+// The report of past trips is the last message, so it must not read like the end of the present one.
+func TestBacklogEndsInActiveTrip(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(time.Hour, "cold,room=3 temp=4"))
+	s.create(tooWarm)
+
+	s.write(slices.Concat(s.trip("3", 9*time.Minute), s.trip("3", 7*time.Minute), []string{s.ago(5*time.Minute, "cold,room=3 temp=13")})...)
+	s.awaitPass()
+	text := s.expectSubjects("raised: too_warm room=3 (late)", "raised: too_warm room=3 (late report of 2 past trips; 1 series active now)")
+	_, active, _ := strings.Cut(text, "Active now:")
+	expect.Equal(t, strings.Contains(active, "raised room=3: temp=13"), true, text)
 }
 
 func TestBacklogMeetsFailover(t *testing.T) {

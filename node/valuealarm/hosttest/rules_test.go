@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -31,6 +32,8 @@ func TestOnlyGoodValuesClear(t *testing.T) {
 	s.expectActive("area=a, pump=dry")
 	expect.Equal(t, s.Column("SHOW ALARM RULES", "status")[0], "partial")
 	expect.Equal(t, s.Column("SHOW ALARM RULES", "partial_series")[0], "2")
+	findPartial := strings.Replace(docs.Blocks(t, "reference/value-alarms.md", "sql")[0], "'north'", "'a'", 1)
+	expect.Equal(t, fmt.Sprint(s.Column(findPartial, "pump")), "[dry good]")
 
 	s.Exec("DROP ALARM runs_dry")
 	s.AwaitCells("SELECT ts FROM alarm_log.outbox WHERE sent = false", "")
@@ -80,15 +83,37 @@ func TestSilentField(t *testing.T) {
 	text := s.expectSubjects("raised: dead silo=broken (late)")
 	expect.Equal(t, strings.Contains(text, "last level at "+s.began.Add(-time.Hour).Format("2006-01-02 15:04:05")), true, text)
 
-	ignored := s.Column("CREATE ALARM new ON plant.silos WHEN level SILENT FOR 30m", "ignored_series")
-	expect.Equal(t, fmt.Sprint(ignored), "[silo=broken]")
-
 	s.write("silos,silo=broken temp=20")
 	s.awaitPass()
 	s.expectSubjects()
 	s.write("silos,silo=broken level=54")
 	s.awaitPass()
 	s.expectSubjects("cleared: dead silo=broken")
+}
+
+func TestFieldIsSilentBeforeTheAlarm(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(7*time.Minute, "silos,silo=broken level=55"), s.ago(72*time.Hour, "silos,silo=old level=55"),
+		s.ago(time.Hour, "silos,silo=ended level=55"), s.ago(time.Hour, "silos,silo=without temp=18"),
+		"silos,silo=broken temp=18", "silos,silo=old temp=18")
+	ignored := s.Column("CREATE ALARM dead ON plant.silos WHEN level SILENT FOR 1s", "ignored_series")
+	expect.Equal(t, fmt.Sprint(ignored), "[silo=ended]")
+	s.awaitReplay()
+	s.expectActive("silo=broken", "silo=old")
+
+	// Rows without the field revive a series that had ended, but not one that was retired.
+	s.Exec("CLEAR ALARM dead WHERE silo = 'broken'")
+	s.write("silos,silo=broken temp=19", "silos,silo=ended temp=19", "silos,silo=without temp=19")
+	s.awaitReplay()
+	s.expectActive("silo=ended", "silo=old")
+	s.restart()
+	s.awaitReplay()
+	s.expectHistory("silo=broken", "raised now, retired now")
+	s.expectHistory("silo=old", "raised now")
+	s.expectHistory("silo=ended", "raised now")
+
+	s.write("silos,silo=broken level=54")
+	s.AwaitCells("SELECT state FROM alarm_log.history WHERE series = 'silo=broken' ORDER BY ts", "raised retired raised")
 }
 
 func TestCreateChecksAndWarns(t *testing.T) {
