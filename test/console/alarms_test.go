@@ -91,7 +91,12 @@ func TestSetLimit(t *testing.T) {
 	p.awaitAlarmColour()
 	p.press("Limit: level")
 	p.press("Drop: tanks_level")
+	p.expect("dialog", "Drop tanks_level?")
+	p.capture("limit-drop")
+	p.press("Drop it")
 	p.expect("dialog", "Permission denied")
+	p.press("Change a limit on the page Alarms")
+	p.expect(".alarm-rules", "tanks_level")
 }
 
 // A flood of one alarm must not hide another, whose limit is then changed while it is active.
@@ -132,13 +137,15 @@ func TestChangeActiveLimit(t *testing.T) {
 	p.capture("alarms-desktop")
 	change := func(limit, screenshot string) {
 		p.click("Change: tank_full")
+		p.MustElement("dialog textarea").MustSelectAllText().MustInput(
+			"CREATE OR REPLACE ALARM tank_full ON plant.tanks WHEN level > 90 AND tank <> 'spare' FOR 1s")
 		p.MustElement("dialog input").MustSelectAllText().MustInput(limit)
 		expect.Equal(t, p.MustElement("dialog textarea").MustVisible(), true, "the statement is shown")
 		p.click("Save")
 		p.expect("dialog", "The rule is changed.", "no target")
 		p.capture(screenshot)
 		p.click("Close")
-		p.expect(".alarm-rules", "level > "+limit+" FOR 1s")
+		p.expect(".alarm-rules", "level > "+limit+" AND tank <> 'spare' FOR 1s")
 	}
 	change("92", "alarms-change")
 	p.expect("head title", "26 alarms")

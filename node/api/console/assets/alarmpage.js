@@ -70,11 +70,9 @@ const ruleParts = /'(?:[^'\\]|\\.)*'|((?:UNTIL )?(?:`[^`]*`|\w+) (?:[<>]=?|=|<>|
 
 /** Opens the dialog that changes the numbers of a rule. It calls onChange after a change. */
 function openChangeDialog(rule, signal, onChange) {
-  const fields = [...rule.sql.matchAll(ruleParts)].filter(([, label]) => label).map(([, label, value]) => {
-    const kind = label === 'FOR ' ? { type: 'text', pattern: '\\d+[smhd]', title: 'Such as 30s or 5m' } : { type: 'number', step: 'any' };
-    return html('label', null, html('span', null, label), html('input', { ...kind, value, required: true, oninput: showNumbers }));
-  });
-  const statement = html('textarea', { rows: 4, 'aria-label': 'Statement', spellcheck: 'false', autocapitalize: 'off' }, rule.sql);
+  const fields = html('div.stack');
+  const statement = html('textarea', { rows: 4, 'aria-label': 'Statement', spellcheck: 'false', autocapitalize: 'off', oninput: showFields },
+    rule.sql.replace('CREATE ', 'CREATE OR REPLACE '));
   const outcome = html('div.stack', { role: 'alert' });
   const form = html('form.stack.limit', { onsubmit: replace },
     html('h2', null, `Change ${rule.alarm}`),
@@ -83,10 +81,17 @@ function openChangeDialog(rule, signal, onChange) {
     html('div.row', null, html('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), html('button.primary', null, 'Save')));
   const dialog = html('dialog', { 'aria-label': 'Change an alarm', onclose: () => dialog.remove() }, form);
 
-  function showNumbers() {
-    const values = fields.map((field) => field.querySelector('input').value);
-    const changed = rule.sql.replace(ruleParts, (part, label) => (label ? label + values.shift() : part));
-    statement.value = changed.replace('CREATE ', 'CREATE OR REPLACE ');
+  /** Shows a field for each number of the statement as it is now, so that editing a number keeps what was typed. */
+  function showFields() {
+    const typed = statement.value;
+    const showNumbers = () => {
+      const values = [...fields.querySelectorAll('input')].map((input) => input.value);
+      statement.value = typed.replace(ruleParts, (part, label) => (label ? label + values.shift() : part));
+    };
+    fields.replaceChildren(...[...typed.matchAll(ruleParts)].filter(([, label]) => label).map(([, label, value]) => {
+      const kind = label === 'FOR ' ? { type: 'text', pattern: '\\d+[a-z]', title: 'Such as 30s or 5m' } : { type: 'number', step: 'any' };
+      return html('label', null, html('span', null, label), html('input', { ...kind, value, required: true, oninput: showNumbers }));
+    }));
   }
 
   async function replace(event) {
@@ -100,7 +105,7 @@ function openChangeDialog(rule, signal, onChange) {
     }
   }
 
-  showNumbers();
+  showFields();
   signal.addEventListener('abort', () => dialog.close());
   document.body.append(dialog);
   dialog.showModal();

@@ -139,8 +139,16 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
   async function listExisting() {
     const rules = (await rulesOf(source, field, signal)).filter((rule) => rule.values.length > 0);
     update(existing, rules.map(({ alarm, sql }) => html('div.rule', null, html('code', null, sql), html('button', {
-      type: 'button', 'aria-label': `Drop: ${alarm}`, onclick: () => run(`DROP ALARM ${quoteName(alarm)}`, `${alarm} is dropped.`),
-    }, 'Drop'))));
+      type: 'button', 'aria-label': `Drop: ${alarm}`, onclick: () => confirmDrop(alarm),
+    }, 'Drop'))), rules.length > 0 && html('a', { href: '#alarms' }, 'Change a limit on the page Alarms'));
+  }
+
+  function confirmDrop(alarm) {
+    const drop = () => run(`DROP ALARM ${quoteName(alarm)}`, `${alarm} is dropped.`);
+    outcome.replaceChildren(notice('warn', html('p', null, `Drop ${alarm}? It then watches no series, and its active alarms end.`),
+      html('div.row', null,
+        html('button', { type: 'button', onclick: () => update(outcome) }, 'Do not drop it'),
+        html('button', { type: 'button', onclick: drop }, 'Drop it'))));
   }
 
   signal.addEventListener('abort', () => dialog.close());
