@@ -21,8 +21,8 @@
 //   - A1. Once the debts are paid, the history equals a replay of all rows in time order, if none was later than maxAge.
 //     A late row can disprove an event, which is then marked as withdrawn. A debt whose replay keeps failing is given up (postpone.go).
 //   - A2. Only arriving rows change past events. A replay follows the history where the condition is unknown, and
-//     before the series' last DELETE or SET TAG, or the alarm's restore or upgrade, except around rows that are known to
-//     have arrived. Nothing changes the events before an alarm was created or replaced.
+//     before the series' last DELETE, DROP or SET TAG, or the alarm's restore or upgrade, except around rows that are known
+//     to have arrived. Nothing changes the events before an alarm was created or replaced, or its database was created again.
 //   - A3. A watcher's memory is only a cache. After a failover or an error, the history says which series are raised,
 //     the rows say since when a condition has held, and the table uptime says from when on rows may have left a debt.
 //   - A4. An alert is durable before its event is, and stays until its target has accepted it. It may be repeated.

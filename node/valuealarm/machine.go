@@ -123,6 +123,12 @@ func newMachine(t *timing, start position, floor int64) machine {
 // recall tells m about a recorded event, before the first sample. The calls must be in time order. It reports whether
 // the event belongs to the replayed time, and may thus be corrected.
 func (m *machine) recall(recorded state) bool {
+	// Rows up to floor, such as those of a slow clock after CREATE ALARM, cause events at floor, floor+1 and so on.
+	// The replay sees only the last of those rows, so it cannot disprove any of these events.
+	if m.since == m.floor && recorded.since == m.floor+1 {
+		m.floor++
+	}
+
 	if recorded.since > m.floor {
 		m.unread = append(m.unread, recorded)
 		return true

@@ -51,8 +51,12 @@ func TestMachine(t *testing.T) {
 		"waiting withdraws nothing": {timing: delayed, levels: "120 97", lateness: 80, recorded: trip[:1], want: "raised 140"},
 		"a row disproves a trip":    {timing: delayed, levels: "120 97 139 40", recorded: trip},
 
-		"rows before the alarm":     {timing: timing{start: 160}, levels: "110 97 120 40 130 97", want: "raised 160"},
-		"a new limit":               {timing: timing{start: 160}, levels: "140 80", recorded: trip[:1], want: "cleared 160"},
+		"rows before the alarm": {timing: timing{start: 160}, levels: "110 97 120 40 130 97", want: "raised 160"},
+		"a new limit":           {timing: timing{start: 160}, levels: "140 80", recorded: trip[:1], want: "cleared 160"},
+		"a second trip before the alarm": {
+			timing: timing{start: 160}, levels: "110 97", recorded: []state{{raised, 160}, {normal, 161}}, want: "raised 162",
+		},
+
 		"rows before the upgrade":   {timing: timing{frozen: 160}, levels: "110 97 120 40 170 97", want: "raised 170"},
 		"a trip has expired":        {levels: "150 40", recorded: trip, want: "raised 140, cleared 150"},
 		"a trip was deleted":        {levels: "110 40", recorded: trip, revised: 160, want: "raised 140, cleared 150"},

@@ -232,6 +232,9 @@ func (p *pass) checkCurrent(ctx context.Context) error {
 	if current.schema.Fingerprint() != p.schema.Fingerprint() || current.precision != p.precision {
 		return errors.New("the columns of the table have just changed")
 	}
+	if current.dbCreated != p.dbCreated {
+		return errors.New("the database has just been created again")
+	}
 
 	view := p.Host.View()
 	for _, a := range p.alarms {

@@ -27,6 +27,7 @@ type table struct {
 	name      sql.TableName
 	schema    route.Schema
 	precision sql.Precision
+	dbCreated int64 // when its database was created
 }
 
 // A reader reads one table for some rules. It lasts for one pass or statement.

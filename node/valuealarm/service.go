@@ -246,7 +246,7 @@ func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, err
 	if err != nil {
 		return t, err
 	}
-	t.precision = db.Options.TimeUnit()
+	t.precision, t.dbCreated = db.Options.TimeUnit(), db.Created.UnixNano()
 	t.schema, err = s.Router.FetchSchema(ctx, db, route.ShardOf(name.Name, db.Groups), name.Name)
 	return t, err
 }

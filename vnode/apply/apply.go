@@ -116,6 +116,7 @@ func (a *applier) commit(weight int) {
 	if a.catalogChanged {
 		s.catalogChanges.Add(1)
 	}
+	s.late.sweep(a.applied.HLCTime)
 	s.rollups.save(s.store)
 	if s.pipes.Used {
 		s.store.Set([]byte{catalog.KeyPipeState}, s.pipes.append(nil))

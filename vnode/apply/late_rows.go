@@ -52,9 +52,6 @@ type lateRows struct {
 
 // add notes an arrival, which must not be before the earlier ones.
 func (l *lateRows) add(table catalog.ObjectID, arrival Arrival) {
-	if arrival.At > l.sweptAt+hlc.Timestamp(arrivalLifetime) {
-		l.sweep(arrival.At)
-	}
 	list, known := l.tables[table]
 	if !known && len(l.tables) == maxLateTables {
 		l.forget(arrival.At)
@@ -92,8 +89,12 @@ func mergeClosest(list []Arrival) []Arrival {
 	return slices.Delete(list, best, best+1)
 }
 
-// sweep removes the expired notes.
+// sweep removes the expired notes, at most once in each arrivalLifetime.
 func (l *lateRows) sweep(now hlc.Timestamp) {
+	if now <= l.sweptAt+hlc.Timestamp(arrivalLifetime) {
+		return
+	}
+
 	l.sweptAt = now
 	for table, list := range l.tables {
 		for len(list) > 0 && list[0].At+hlc.Timestamp(arrivalLifetime) < now {
@@ -104,6 +105,9 @@ func (l *lateRows) sweep(now hlc.Timestamp) {
 		if len(list) == 0 {
 			delete(l.tables, table)
 		}
+	}
+	if len(l.tables) == 0 {
+		l.tables = nil // a map does not shrink
 	}
 }
 
@@ -164,7 +168,7 @@ type LateRows struct {
 type LateTable struct {
 	Name     string
 	Arrivals []Arrival     `json:",omitempty"`
-	Revised  hlc.Timestamp `json:",omitempty"` // the time of its last DELETE or SET TAG
+	Revised  hlc.Timestamp `json:",omitempty"` // the time of its last DELETE or SET TAG, or of the DROP of a namesake in the trash
 }
 
 // LateRows returns those of tables that have received late rows since after, or were revised since revisedAfter.
@@ -185,10 +189,19 @@ func (v *LiveView) LateRows(tables []*catalog.Table, after, revisedAfter hlc.Tim
 	if !result.Complete {
 		revisedAfter = 0
 	}
+
+	// A table that has replaced a dropped one lacks its rows, as after a DELETE.
+	dropped := map[string]hlc.Timestamp{}
+	for _, t := range v.Catalog().Trashed() {
+		dropped[t.Name] = hlc.Timestamp(time.UnixMilli(t.Dropped).UnixNano())
+	}
+
 	records := v.Records()
 	for i, t := range tables {
 		revised := catalog.RangeTombstonesOf(records, store.Series(t.ID)).Newest().HLCTime // the first series has them all
+		revised = max(revised, dropped[t.Name])
 		if t.Stable != nil {
+			revised = max(revised, dropped[t.Stable.Name])
 			for _, set := range t.TagValues().Versions {
 				revised = max(revised, set.HLCTime)
 			}

@@ -17,6 +17,7 @@ func TestNotesOfSteadySender(t *testing.T) {
 	var l lateRows
 	for now := int64(1); now <= 7200; now++ {
 		l.add(1, Arrival{At: hlc.Timestamp(now) * second, Span: block.Range{From: now, To: now + 1}})
+		l.sweep(hlc.Timestamp(now) * second)
 		list := l.tables[1]
 		if oldest := hlc.Timestamp(list[0].Span.From) * second; oldest > l.completeAfter+second {
 			t.Fatalf("at %d s, the notes begin at %v, but claim to be complete after %v", now, oldest, l.completeAfter)
@@ -46,6 +47,7 @@ func TestNotesAreBounded(t *testing.T) {
 	}
 
 	l.add(1, Arrival{At: 7 + hlc.Timestamp(arrivalLifetime)})
+	l.sweep(7 + hlc.Timestamp(arrivalLifetime))
 	if len(l.tables) != 1 {
 		t.Errorf("%d tables have notes after those of one have expired", len(l.tables))
 	}

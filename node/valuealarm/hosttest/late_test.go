@@ -137,6 +137,30 @@ func TestOnlyArrivingRowsChangeThePast(t *testing.T) {
 	expect.Equal(t, fmt.Sprint(s.Query(events).Data), fmt.Sprint(before), "after a restart")
 }
 
+// A restore brings back only the rows of its backup. The later ones were lost, which disproves no event.
+func TestRecreationKeepsThePast(t *testing.T) {
+	for _, dropped := range []string{"DATABASE plant", "STABLE plant.tanks", "TABLE plant.t"} {
+		t.Run(dropped, func(t *testing.T) {
+			s := startSite(t, 1)
+			insert := func(age time.Duration, level int) {
+				s.Exec("CREATE DATABASE IF NOT EXISTS plant")
+				s.Exec("CREATE STABLE IF NOT EXISTS plant.tanks (ts TIMESTAMP, level INT) TAGS (n INT)")
+				s.Exec(fmt.Sprintf("INSERT INTO plant.t USING plant.tanks TAGS (1) VALUES (%d, %d)", s.began.Add(-age).UnixMilli(), level))
+			}
+			insert(time.Hour, 40)
+			s.create("full ON plant.tanks WHEN level > 90")
+			insert(9*time.Minute, 95)
+			insert(8*time.Minute, 40)
+			s.awaitReplay()
+
+			s.Exec("DROP " + dropped)
+			insert(time.Hour, 40)
+			s.awaitReplay()
+			s.expectHistory("t, n=1", "raised 9m0s, cleared 8m0s")
+		})
+	}
+}
+
 func TestOlderRowsGiveOnlyThePresentState(t *testing.T) {
 	s := startSite(t, 1)
 	s.write(append(s.trip("restored", 10*time.Minute), s.ago(time.Hour, "halls,hall=1 temp=4"))...)
