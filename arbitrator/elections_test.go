@@ -27,8 +27,13 @@ func TestElectedTenThousandTimes(t *testing.T) {
 			}
 		}
 		for _, e := range effects {
-			if s, ok := e.(Send); ok {
-				return s.Messages[0]
+			s, ok := e.(Send)
+			if !ok {
+				continue
+			}
+			// A new leader may get the committed position before the answer (R58).
+			if last := s.Messages[len(s.Messages)-1]; last.Kind != peer.KindPosition {
+				return last
 			}
 		}
 		t.Fatalf("no answer to %+v", msg)
