@@ -136,8 +136,8 @@ func (r *replay) observeRow(t *track, b *batch, row int) {
 	} else if s.at == t.last.at { // the row lacks the field that SILENT watches
 		return
 	}
-	if b.series[row].firstNew == s.at { // punctual rows have no notes
-		t.arrived = append(t.arrived, period{max(s.at, t.frozen), r.now})
+	if b.series[row].firstNew == s.at { // punctual rows have no notes, but lie in the window
+		t.arrived = append(t.arrived, period{max(s.at, t.frozen, r.pass.from), r.now})
 	}
 
 	known := len(t.events)

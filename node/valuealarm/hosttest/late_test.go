@@ -154,6 +154,9 @@ func TestRecreationKeepsThePast(t *testing.T) {
 			s.awaitReplay()
 
 			s.Exec("DROP " + dropped)
+			if dropped == "TABLE plant.t" { // the watcher then forgets the series
+				s.awaitReplay()
+			}
 			insert(time.Hour, 40)
 			s.awaitReplay()
 			s.expectHistory("t, n=1", "raised 9m0s, cleared 8m0s")

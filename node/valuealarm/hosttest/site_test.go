@@ -85,7 +85,9 @@ func (s *site) awaitReplay() {
 	s.T.Helper()
 	tables := s.Column("SHOW ALARM RULES", "table_name")
 	slices.Sort(tables)
-	checked := fmt.Sprint("SELECT COUNT(*) FROM alarm_log.uptime WHERE checked > ", time.Now().UnixNano())
+
+	// A table has several uptimes if a busy machine has interrupted its watcher.
+	checked := fmt.Sprintf("SELECT COUNT(*) FROM (SELECT DISTINCT source FROM alarm_log.uptime WHERE checked > %d)", time.Now().UnixNano())
 	s.AwaitCells(checked, fmt.Sprint(len(slices.Compact(tables))))
 }
 
