@@ -88,6 +88,12 @@ func (p *pass) compileRules(settleAt int64) {
 			continue
 		}
 
+		// A database that is newer than its alarm has lost the rows of the earlier events. One from the future had a
+		// wrong clock. For one from before the upgrade, upgradedAt already protects those events.
+		if max(storedAt(a), p.upgradedAt) < p.dbCreated && p.dbCreated <= p.now {
+			u.start, u.watchedSince = p.dbCreated, p.dbCreated
+		}
+
 		u.outages, u.settleAt = p.outages, settleAt
 		u.oldest, u.present = p.now-int64(maxAge), p.from-1
 		u.watchedSince = max(u.watchedSince, p.upgradedAt)

@@ -64,10 +64,6 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 	if a.Restored {
 		u.watchedSince = storedAt(a)
 	}
-	// A database that is newer than its alarm has lost the rows of the earlier events. One from the future had a wrong clock.
-	if storedAt(a) < r.dbCreated && r.dbCreated <= r.now() {
-		u.start, u.watchedSince = r.dbCreated, r.dbCreated
-	}
 
 	always := &sql.Literal{Value: sql.Bool(true)}
 	when := cmp.Or[sql.Expr](q.When, always)
