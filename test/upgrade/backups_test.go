@@ -37,7 +37,7 @@ func mixTools(t *testing.T, before, now string) {
 }
 
 // mixSeals backs up a pair with one host of each version, through each host with each tool. Both versions open every
-// seal. It is bound to its manifest only if the previous release took no part.
+// seal, and it is always bound to its manifest.
 func mixSeals(t *testing.T, before, now string) {
 	c := newCluster(t, before)
 	c.must("CREATE USER anna PASS 'something'")
@@ -54,8 +54,7 @@ func mixSeals(t *testing.T, before, now string) {
 			runIn(t, ".", filepath.Join(tool, "tnode"), "backup", "-h", h.HTTP, backup)
 			c.runTnode(before, "restore", "--users", "--recovery-key", key, backup)
 			code, out := programs.Run(t, "", "tnode", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, backup)
-			bound := tool == now && h.BinDir == now
-			if code != 0 || strings.Contains(out, "not bound") == bound {
+			if code != 0 || strings.Contains(out, "not bound") {
 				t.Errorf("host %s, tool %s: exit code %d: %s", h.BinDir, tool, code, out)
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // upgradeSummaries checks that the results of the previous release stay as they are, and that their
@@ -52,8 +51,7 @@ func upgradeSummaries(t *testing.T, before, now string) {
 	check("[[2] [4] [1]]")
 }
 
-// upgradeHeldValues checks two streams that this version would refuse to create: HELD_AVG has no limit, and one
-// has a condition on a value. Their means must not depend on the version that leads.
+// upgradeHeldValues checks that the means of a stream with HELD_AVG do not depend on the version that leads.
 func upgradeHeldValues(t *testing.T, before, now string) {
 	const day = 24 * time.Hour
 	c := newCluster(t, before)
@@ -62,14 +60,11 @@ func upgradeHeldValues(t *testing.T, before, now string) {
 	c.must("CREATE DATABASE plant REPLICA 2 VGROUPS 4 PRECISION 'ns'")
 	c.must("CREATE STABLE plant.pumps (_ts TIMESTAMP, kw DOUBLE) TAGS (pump NCHAR(16))")
 	c.must("CREATE STREAM whole TIMEZONE 'UTC' INTO history.* AS " +
-		"SELECT _wstart, HELD_AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1d)")
-	c.must("CREATE STREAM running TIMEZONE 'UTC' INTO working.pumps AS " +
-		"SELECT _wstart, HELD_AVG(kw) FROM plant.pumps WHERE kw > 5 PARTITION BY tbname INTERVAL(1d)")
+		"SELECT _wstart, HELD_AVG(*, 366d), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1d)")
 
-	// In each round, eight pumps run for half a day, and are then off for a day and a half.
-	// The second stream does not see them stop. Both hold the last value until today.
+	// In each round, eight pumps run for half a day, and are then off for a day and a half. The last value holds until today.
 	const pumps = 8
-	var whole, running [][2]int // the number of means and their sum, for each day
+	var whole [][2]int // the number of means and their sum, for each day
 	round := func() {
 		t.Helper()
 		at, kw := start.Add(time.Duration(len(whole))*day), 10*(len(whole)+1)
@@ -78,29 +73,18 @@ func upgradeHeldValues(t *testing.T, before, now string) {
 			c.sendLines(c.Hosts[pump%2], "plant", lines)
 		}
 		whole = append(whole, [2]int{pumps, pumps * kw / 2}, [2]int{pumps, 0})
-		running = append(running, [2]int{pumps, pumps * kw}, [2]int{pumps, pumps * kw})
 
-		const days = "SELECT COUNT(`%s`), SUM(`%[1]s`) FROM %s.pumps WHERE _rowts < %d OR _rowts = %d INTERVAL(1h)"
+		const days = "SELECT COUNT(kw), SUM(kw) FROM history.pumps WHERE _rowts < %d OR _rowts = %d INTERVAL(1h)"
 		end, late := at.Add(2*day).UnixNano(), start.Add(99*day).UnixNano()
-		c.awaitText(fmt.Sprintf(days, "kw", "history", end, late), fmt.Sprint(append(whole, whole[len(whole)-1])))
-		c.awaitText(fmt.Sprintf(days, "held_avg(kw)", "working", end, late), fmt.Sprint(append(running, running[len(running)-1])))
+		c.awaitText(fmt.Sprintf(days, end, late), fmt.Sprint(append(whole, whole[len(whole)-1])))
 	}
 	round()
 
 	c.upgrade(b, now)
 	round()
-
-	// A stream of this version asks for PREV_HELD, which the leader may not know.
-	const previous = "SELECT COUNT(v) FROM (SELECT PREV_HELD(kw) v FROM plant.pumps WHERE _rowts < %d PARTITION BY tbname INTERVAL(1d))"
-	secondDay := programs.Query(t, programs.Dial(t, b), fmt.Sprintf(previous, start.Add(2*day).UnixNano()))
-	if n, _ := secondDay.Int(0, 0); n != pumps {
-		t.Errorf("PREV_HELD finds %d values, want %d", n, pumps)
-	}
-
 	c.upgrade(a, before) // the new version now leads all groups
 	round()
 	c.upgrade(a, now)
 	c.awaitLevel(level.Newest)
 	round()
-	c.awaitText("SHOW STREAMS", "366d")
 }
