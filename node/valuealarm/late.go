@@ -244,7 +244,7 @@ func (p *pass) addDebt(t apply.LateTable, isExact bool) {
 }
 
 // payDebts replays series until its time is up. It postpones a replay that fails, so that old rows that cannot be read
-// do not stop the punctual alarms. The other old debts then wait for one pass, because that replay may hold all memory.
+// do not stop the punctual alarms. The other old debts then wait for one pass, because a refusal of memory takes seconds.
 func (p *pass) payDebts(ctx context.Context) error {
 	ok := true
 	isRevised := func(child string) bool { return p.revised[child] >= p.from }

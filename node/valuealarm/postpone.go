@@ -95,10 +95,13 @@ func (p *pass) payPostponed(ctx context.Context, deadline time.Time) {
 
 // tryReplay is like replayAgain, but postpones the debts after an error. It reports whether the replay has succeeded.
 func (p *pass) tryReplay(ctx context.Context, group seriesGroup, all debts) bool {
+	used := p.reader.memory.Used()
 	err := p.replayAgain(ctx, group, all)
 	if err == nil {
 		return true
 	}
+
+	p.reader.shrink(used)                            // the rest of the pass needs memory too
 	if outcome.Coded(err).Code == errcode.NoMemory { // its advice is for the author of a query
 		err = errors.New("they and their events need too much memory; raise statementMemory")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -34,7 +35,10 @@ type table struct {
 type reader struct {
 	*Service
 	table
-	memory *alloc.Allocator
+
+	memory    *alloc.Allocator
+	allowance memory.Allowance // pays for memory
+
 	tags   []sql.Column // tbname, and then those of the schema
 	inputs []input      // the columns of a batch
 	timed  []int        // the indexes of the inputs that SILENT watches
@@ -72,14 +76,27 @@ type batch struct {
 
 // withReader calls use with a reader whose memory counts like that of a statement.
 func (s *Service) withReader(ctx context.Context, t table, use func(*reader) error) (err error) {
-	allowance := s.Memory.Allow(session.Account(), 0)
-	defer allowance.Release()
+	tags := append([]sql.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
+	r := &reader{Service: s, table: t, tags: tags, series: map[string]*series{}}
+	r.allowance = s.Memory.Allow(session.Account(), 0)
+	r.memory = alloc.From(ctx, &r.allowance)
+	defer r.release()
 	defer alloc.Recover(&err)
 
-	tags := append([]sql.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
-	r := &reader{Service: s, table: t, memory: alloc.From(ctx, allowance), tags: tags, series: map[string]*series{}}
-	defer r.memory.Release()
 	return use(r)
+}
+
+func (r *reader) release() {
+	r.memory.Release()
+	r.allowance.Release()
+}
+
+// shrink ends all charges beyond some bytes. It takes a new allowance, because the old one keeps its size, and never
+// grows again once the budget has refused it.
+func (r *reader) shrink(bytes int64) {
+	r.release()
+	r.allowance = r.Memory.Allow(session.Account(), 0)
+	r.memory.Charge(bytes)
 }
 
 // scan visits the last sample of each series before from, and then its samples from from to to, both inclusive. It returns

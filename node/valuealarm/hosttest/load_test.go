@@ -73,8 +73,14 @@ func TestFlappingBacklogIsReplayedInParts(t *testing.T) {
 
 func TestFailingReplayHoldsUpNoOther(t *testing.T) {
 	s := startSite(t, 1, "statementMemory 64MiB")
-	s.write(s.ago(20*time.Hour, "cold,room=3 temp=4"), s.ago(20*time.Hour, "cold,room=4 temp=4"))
-	s.create("too_warm ON plant.cold WHEN temp > 8")
+
+	// A pass counts the rooms without humidity after its replays, and needs memory for that.
+	rooms := []string{s.ago(21*time.Hour, "cold,room=3 humidity=50"), s.ago(21*time.Hour, "cold,room=4 humidity=50")}
+	for room := range 1000 {
+		rooms = append(rooms, s.ago(20*time.Hour, fmt.Sprintf("cold,room=%d temp=4", room)))
+	}
+	s.write(rooms...)
+	s.create("too_warm ON plant.cold WHEN temp > 8 AND humidity > 0")
 
 	// The replay of room 3 must hold its history, which is too large.
 	s.write(s.flap(1)...)
