@@ -118,7 +118,7 @@ func (s *Service) serveLate(ctx context.Context, g id.Group, r lateRequest) (pag
 	return page, nil
 }
 
-// collectDebts asks the vgroups what has changed, and sets p.revised. It must run after the window was read: a row
+// collectDebts asks the vgroups what has changed, and sets p.revised and p.removed. It must run after the window was read: a row
 // that arrived in between would otherwise count there, without the rest of its backlog.
 func (p *pass) collectDebts(ctx context.Context) error {
 	ctx, cancel := p.Engine.WithMaxWait(ctx)
@@ -127,6 +127,7 @@ func (p *pass) collectDebts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	p.revised, p.removed = map[string]int64{}, map[string]int64{}
 	p.keptFrom = p.now - min(db.Options.KeepMinutes, maxKeepMinutes)*int64(time.Minute)
 
 	// Even punctual rows are unchecked if no host has evaluated for a long time.
@@ -225,6 +226,7 @@ func (p *pass) fetchNotes(ctx context.Context, g id.Group, r lateRequest) (apply
 func (p *pass) addDebt(t apply.LateTable, isExact bool) {
 	revised := min(int64(t.Revised), p.now)
 	p.revised[t.Name] = revised
+	p.removed[t.Name] = min(int64(t.Removed), p.now)
 	if revised >= p.from {
 		p.noted.add(t.Name, p.from, p.checked)
 	}

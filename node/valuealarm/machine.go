@@ -12,7 +12,7 @@ import (
 //	                           WHEN has held for FOR          CLEAR ALARM
 //	retired ── a row ──▶ normal ─────────────────────▶ raised ───────────▶ retired
 //	                      ▲  ▲                          │  │
-//	                      │  └─ WHEN fails, UNTIL holds ┘  │ the series has no rows
+//	                      │  └─ WHEN fails, UNTIL holds ┘  │ the series has lost all rows, or those of the trip
 //	                      └──────────── a row ─────────── gone
 //
 // With SILENT, each row starts FOR again. CLEAR ALARM with WHERE leads to retired from every phase.
@@ -107,6 +107,7 @@ type machine struct {
 	floor   int64
 
 	revised int64    // like timing.frozen, for a series that has lost rows or changed its tags
+	removed int64    // when the series last lost rows, or zero
 	arrived []period // of the rows that are known to have arrived
 
 	unread    []state // the recorded events that the replay has not reached, in time order
@@ -202,6 +203,11 @@ func (m *machine) decideBefore(t, clock int64) {
 		next.since = m.firstOpen(max(next.since, m.start, m.since+1))
 		if next.since >= t {
 			return
+		}
+
+		// A DELETE uncovers the value from before the trip, which does not say that the series is good again.
+		if next.phase == normal && next.since == m.removed && m.last.at < m.since {
+			next.phase = gone
 		}
 		m.emit(next)
 	}

@@ -39,6 +39,7 @@ type pass struct {
 
 	// Only collectDebts and payDebts set these fields.
 	revised     map[string]int64 // the time of the last DELETE or SET TAG, by child table
+	removed     map[string]int64 // the same without SET TAG
 	keptFrom    int64            // older rows have expired
 	paid        []payment
 	pastTrips   int             // the new trips that their replays have found

@@ -63,6 +63,7 @@ func (r *replay) trackOf(child string, u *rule) *track {
 	}
 	// A FOR that has lost its first rows to KEEP would end later than it did.
 	t.revised = max(r.revised[child], min(r.keptFrom+u.delay, u.present))
+	t.removed = r.removed[child]
 	if d := r.noted[child]; d != nil {
 		for _, a := range d.arrivals {
 			if a.at > u.watchedSince {

@@ -131,8 +131,11 @@ func (t *track) describe(child string, e event) change {
 	}
 
 	reading := u.reading(e.cause)
-	if t.isOut && e.phase == gone {
+	switch {
+	case e.phase == gone && t.isOut:
 		reading = "the condition no longer applies to its tags"
+	case e.phase == gone && e.cause.at != 0:
+		reading = "the rows of its trip were deleted"
 	}
 	return change{
 		state:   e.state,

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 )
 
@@ -98,7 +100,7 @@ func (w *watcher) runPass(ctx context.Context) error {
 	}
 
 	return w.withReader(ctx, w.table, func(r *reader) error {
-		p := &pass{watcher: w, reader: r, now: now, rules: map[string]*rule{}, revised: map[string]int64{}}
+		p := &pass{watcher: w, reader: r, now: now, rules: map[string]*rule{}}
 		return p.run(ctx)
 	})
 }
@@ -106,7 +108,7 @@ func (w *watcher) runPass(ctx context.Context) error {
 // load derives the state of w from the history (A3).
 func (w *watcher) load(ctx context.Context, now int64) (err error) {
 	if w.table, err = w.openTable(ctx, w.alarms[0].Table); err != nil {
-		return err
+		return cmp.Or(w.endIfDropped(ctx, err), err)
 	}
 	if err := w.createHistory(ctx); err != nil {
 		return err
@@ -125,6 +127,22 @@ func (w *watcher) load(ctx context.Context, now int64) (err error) {
 			w.addTrack(c.child, c.alarm, c.series, c.state)
 		}
 	})
+}
+
+// endIfDropped ends the raised series as gone, if cause says that the table does not exist.
+func (w *watcher) endIfDropped(ctx context.Context, cause error) error {
+	code := outcome.Coded(cause).Code
+	isDropped := code == errcode.NoTable || code == errcode.NoDatabase
+	if !isDropped || !w.hasNotes { // before level 6, the alert would say "cleared"
+		return nil
+	}
+
+	for _, a := range w.alarms {
+		if _, err := w.end(ctx, a, gone, "its table was dropped", func(string) bool { return true }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // loadUptime lets the passes continue where the last watcher has stopped.

@@ -169,6 +169,7 @@ type LateTable struct {
 	Name     string
 	Arrivals []Arrival     `json:",omitempty"`
 	Revised  hlc.Timestamp `json:",omitempty"` // the time of its last DELETE or SET TAG, or of the DROP of a namesake in the trash
+	Removed  hlc.Timestamp `json:",omitempty"` // the same without SET TAG
 }
 
 // LateRows returns those of tables that have received late rows since after, or were revised since revisedAfter.
@@ -198,16 +199,18 @@ func (v *LiveView) LateRows(tables []*catalog.Table, after, revisedAfter hlc.Tim
 
 	records := v.Records()
 	for i, t := range tables {
-		revised := catalog.RangeTombstonesOf(records, store.Series(t.ID)).Newest().HLCTime // the first series has them all
-		revised = max(revised, dropped[t.Name])
+		removed := catalog.RangeTombstonesOf(records, store.Series(t.ID)).Newest().HLCTime // the first series has them all
+		removed = max(removed, dropped[t.Name])
+		var retagged hlc.Timestamp
 		if t.Stable != nil {
-			revised = max(revised, dropped[t.Stable.Name])
+			removed = max(removed, dropped[t.Stable.Name])
 			for _, set := range t.TagValues().Versions {
-				revised = max(revised, set.HLCTime)
+				retagged = max(retagged, set.HLCTime)
 			}
 		}
-		if len(arrivals[i]) > 0 || revised > revisedAfter {
-			result.Tables = append(result.Tables, LateTable{t.Name, arrivals[i], revised})
+
+		if revised := max(removed, retagged); len(arrivals[i]) > 0 || revised > revisedAfter {
+			result.Tables = append(result.Tables, LateTable{t.Name, arrivals[i], revised, removed})
 		}
 	}
 	return result

@@ -55,6 +55,40 @@ func TestDroppedSeriesIsGone(t *testing.T) {
 	s.expectHistory("t, n=1", "raised now, gone now, raised now")
 }
 
+func TestDroppedTableIsGone(t *testing.T) {
+	for _, dropped := range []string{"DATABASE plant", "STABLE plant.tanks"} {
+		t.Run(dropped, func(t *testing.T) {
+			s := startSite(t, 1)
+			s.write("tanks,tank=1 level=95")
+			s.create("full ON plant.tanks WHEN level > 90")
+
+			s.Exec("DROP " + dropped)
+			s.AwaitCells("SELECT state FROM alarm_log.outbox WHERE sent ORDER BY ts", "raised gone")
+			s.expectActive()
+
+			s.Exec("CREATE DATABASE IF NOT EXISTS plant")
+			s.write("tanks,tank=1 level=96")
+			s.AwaitCells("SELECT state FROM alarm_log.history ORDER BY ts", "raised gone raised")
+		})
+	}
+}
+
+// The value from before a trip does not say that the tank is good again. A higher limit in a tag does.
+func TestDeletedTripIsGone(t *testing.T) {
+	s := startSite(t, 1)
+	s.Exec("CREATE STABLE plant.tanks (ts TIMESTAMP, level INT) TAGS (top INT)",
+		"INSERT INTO plant.deleted USING plant.tanks TAGS (90) VALUES (NOW - 1h, 40) (NOW - 5m, 95)",
+		"INSERT INTO plant.retagged USING plant.tanks TAGS (90) VALUES (NOW - 5m, 95)")
+	s.create("full ON plant.tanks WHEN level > top")
+
+	s.Exec("DELETE FROM plant.deleted WHERE ts > NOW - 30m", "ALTER TABLE plant.retagged SET TAG top = 99")
+	s.awaitReplay()
+	s.restart()
+	s.awaitReplay()
+	s.CheckCells("SELECT state FROM alarm_log.history WHERE child = 'deleted' ORDER BY ts", "raised gone")
+	s.CheckCells("SELECT state FROM alarm_log.history WHERE child = 'retagged' ORDER BY ts", "raised cleared")
+}
+
 func TestReplaceKeepsWhatIsActive(t *testing.T) {
 	s := startSite(t, 1)
 	s.write("tanks,tank=94 level=94", "tanks,tank=91 level=91", s.ago(10*time.Minute, "wells,well=east depth=7"))
