@@ -161,6 +161,21 @@ func (l *Ledger) Failed(now time.Time, changes []Change) {
 	}
 }
 
+// HasFailed reports whether the last attempt to notify c has failed.
+func (l *Ledger) HasFailed(c Change) bool {
+	entry := l.entries[alarmKey{c.Code, c.Object}]
+	return entry != nil && entry.backoff > 0
+}
+
+// RetryAt moves the retries of all failed notifications to t.
+func (l *Ledger) RetryAt(t time.Time) {
+	for _, entry := range l.entries {
+		if entry.backoff > 0 {
+			entry.due = t
+		}
+	}
+}
+
 // RetryPending reports whether a failed notification is waiting for a retry.
 func (l *Ledger) RetryPending() bool {
 	for _, entry := range l.entries {

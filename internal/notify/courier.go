@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -30,6 +31,18 @@ const (
 	// toleratedFailures is how many probes or heartbeats in a row may fail without an alarm, so that
 	// a brief outage of the uplink sends no alert.
 	toleratedFailures = 3
+
+	// reconnectInterval is the interval between checks of a server that cannot be reached, while that raises an alarm.
+	reconnectInterval = 5 * time.Second
+	// settleTime is how long the retries wait after such a server is back. The alarms that the same outage has
+	// raised end meanwhile.
+	settleTime = 5 * time.Second
+	// peerFailureDelay is how long another host's failure must be known before it is sent. A host that was cut off
+	// reports a failure when it returns, and needs up to reconnectInterval and minProbeBackoff to end it.
+	peerFailureDelay = 20 * time.Second
+
+	// dropReportTime is how long a dropped alert raises an alarm.
+	dropReportTime = 15 * time.Minute
 )
 
 // A courier sends the alerts for one target, and checks the path to it.
@@ -40,6 +53,9 @@ const (
 //
 // A probe cannot prove that a server accepts messages, so it does not end the state undelivered.
 // Neither does a restart: an empty marker file records that state.
+//
+// An alert is dropped only on evidence that its content is at fault: it has failed, the receiver has then
+// accepted another message, and has next rejected both the alert and its short form.
 type courier struct {
 	n      *Notifier
 	target Target
@@ -51,6 +67,8 @@ type courier struct {
 	mu          sync.Mutex
 	unreachable error
 	undelivered error
+	dropped     string // describes the last dropped alert
+	droppedAt   time.Time
 
 	// ---- owned by run ----
 	clusterLedger    alarm.Ledger // alerts that one host sends for the cluster
@@ -67,6 +85,7 @@ type courier struct {
 
 func newCourier(n *Notifier, t Target) *courier {
 	c := &courier{n: n, target: t, log: n.Log.With("target", t.Name()), adoptedAt: time.Now()}
+	c.values.failed = map[string]retry{}
 	c.clusterLedger.MaxElectionTime = n.ElectionTime
 	c.localLedger.MaxElectionTime = n.ElectionTime
 	if _, err := os.Stat(c.markerPath()); err == nil {
@@ -118,6 +137,7 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 	switch {
 	case !leads && !standsIn:
 		c.responsibleSince = time.Time{}
+		clear(c.values.failed)
 	case c.responsibleSince.IsZero():
 		c.responsibleSince = time.Now()
 	case time.Since(c.responsibleSince) >= takeoverDelay:
@@ -133,9 +153,9 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 }
 
 // isPathFailure reports whether a is the failure of this machine's targets, or of those of a host that
-// shares its duty. For a cluster, the failure of its arbitrator is an alarm like any other.
+// shares its duty. For a cluster, the failure of its arbitrator is an alarm like any other. So is a dropped alert.
 func (d Duty) isPathFailure(a alarm.Alarm) bool {
-	if a.Code != alarm.AlertFails {
+	if a.Code != alarm.AlertFails || a.Object == droppedAlert {
 		return false
 	}
 	return a.Object == d.Self || a.Object != Arbitrator
@@ -147,8 +167,12 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 	leaderless := duty.Leader == ""
 	for _, a := range active {
 		include := leaderless && alarm.ExplainsNoMaster.In(a.Finding)
-		if duty.isPathFailure(a) {
-			include = a.Object != duty.Self || len(c.n.failures(c)) > 0
+		switch {
+		case !duty.isPathFailure(a):
+		case a.Object == duty.Self:
+			include = len(c.n.failures(c)) > 0
+		default:
+			include = time.Since(a.Since) >= peerFailureDelay
 		}
 		if include {
 			local = append(local, a)
@@ -174,36 +198,94 @@ func (c *courier) sendNext(ctx context.Context, l *alarm.Ledger, raised []alarm.
 	if len(next) == 0 {
 		return false
 	}
-	if c.deliver(ctx, newMessage(next, c.n.Duty())) {
+	if c.sendAlert(ctx, newMessage(next, c.n.Duty()), l.HasFailed(next[0])) == nil {
 		l.Done(next)
-		c.log.Info("alert sent", "code", next[0].Code, "object", joinObjects(next), "raised", next[0].Raised)
 	} else {
 		l.Failed(time.Now(), next)
 	}
 	return true
 }
 
-// checkPath probes the target if that is due. If a delivery has failed and no alert is left to retry,
-// it sends a message instead.
+// sendAlert sends m or, if that is rejected, its short form. It returns nil if m needs no retry, because it was
+// delivered or dropped. isRetry means that the last attempt to send m has failed.
+func (c *courier) sendAlert(ctx context.Context, m message, isRetry bool) error {
+	log := c.log.With("code", m.Code, "object", m.Object, "state", m.State)
+	output, err := c.target.send(ctx, m)
+	if isRejection(err) {
+		log = log.With("shortened_after", err)
+		output, err = c.target.send(ctx, m.short())
+	}
+
+	othersArrive := isRetry && !c.isUndelivered()
+	if isRejection(err) && othersArrive {
+		log.Error("alert dropped: the receiver rejects it, but accepts others", "err", err)
+		c.recordDrop(fmt.Sprintf("%s accepts other alerts, but not one about %s: %v", c.target.Name(), m.Code, err))
+		return nil
+	}
+
+	c.afterSend(ctx, output, err)
+	if err == nil {
+		log.Info("alert sent")
+	}
+	return err
+}
+
+// afterSend records the outcome of a message from run. The first failure makes a check due, and the first
+// success all retries.
+func (c *courier) afterSend(ctx context.Context, output string, err error) {
+	if ctx.Err() != nil {
+		return // a shutdown is not a failure of the target
+	}
+
+	switch wasFailing := c.isUndelivered(); {
+	case err != nil && !wasFailing:
+		c.nextCheck = time.Time{}
+	case err == nil && wasFailing:
+		c.retryAt(time.Now())
+	}
+	c.recordDelivery(output, err)
+}
+
+func (c *courier) retryAt(t time.Time) {
+	c.clusterLedger.RetryAt(t)
+	c.localLedger.RetryAt(t)
+	c.values.retryAt(t)
+}
+
+func (c *courier) retryPending() bool {
+	forCluster := !c.responsibleSince.IsZero() && c.clusterLedger.RetryPending()
+	return forCluster || c.localLedger.RetryPending() || len(c.values.failed) > 0
+}
+
+// checkPath probes the target if that is due. If the path works, but a delivery has failed and no alert is
+// left to retry, it sends a message.
 func (c *courier) checkPath(ctx context.Context) {
-	retriesForCluster := !c.responsibleSince.IsZero() && (c.clusterLedger.RetryPending() || c.values.backoff > 0)
-	if retriesForCluster || c.localLedger.RetryPending() || time.Now().Before(c.nextCheck) {
+	if time.Now().Before(c.nextCheck) {
 		return
 	}
-	if c.isUndelivered() {
-		c.deliver(ctx, testMessage(c.n.Duty(), "alerts are delivered again; earlier ones may have been lost", "run "+c.n.Program+" status"))
-	} else {
-		c.recordProbe(ctx, c.target.probe(ctx))
+
+	err := c.target.probe(ctx)
+	if err == nil && c.failedProbes > 0 {
+		c.retryAt(time.Now().Add(settleTime))
 	}
+	c.recordProbe(ctx, err)
+	if err == nil && c.isUndelivered() && !c.retryPending() {
+		m := testMessage(c.n.Duty(), "alerts are delivered again; earlier ones may have been lost", "run "+c.n.Program+" status")
+		output, err := c.target.send(ctx, m)
+		c.afterSend(ctx, output, err)
+	}
+
 	pause := probeInterval
-	if c.target.Command != "" {
-		pause = 0 // its probe is one system call
-	}
-	if c.failedProbes == 0 && !c.isUndelivered() {
-		c.backoff = 0
-	} else {
+	switch {
+	case isUnreachable(err) && c.failure() != nil:
+		c.backoff, pause = 0, reconnectInterval
+	case err != nil, c.isUndelivered():
 		c.backoff = rate.Backoff{Min: minProbeBackoff, Max: probeInterval}.Next(c.backoff)
 		pause = c.backoff
+	case c.target.Command != "":
+		c.backoff, pause = 0, 0 // its probe is one system call
+	default:
+		c.backoff = 0
 	}
 	c.nextCheck = time.Now().Add(pause)
 }
@@ -228,13 +310,21 @@ func (c *courier) recordProbe(ctx context.Context, err error) {
 	c.unreachable = err
 }
 
-// deliver sends m, records the outcome, and reports whether it succeeded.
-func (c *courier) deliver(ctx context.Context, m message) bool {
-	output, err := c.target.send(ctx, m)
-	if ctx.Err() == nil { // a shutdown is not a failure of the target
-		c.recordDelivery(output, err)
+// recordDrop records that an alert was dropped. An empty description withdraws the report.
+func (c *courier) recordDrop(description string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dropped, c.droppedAt = description, time.Now()
+}
+
+// recentDrop describes the last alert that was dropped within dropReportTime, or returns "".
+func (c *courier) recentDrop() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.droppedAt) >= dropReportTime {
+		return ""
 	}
-	return err == nil
+	return c.dropped
 }
 
 func (c *courier) recordDelivery(output string, err error) {

@@ -96,19 +96,31 @@ func (t Target) sendMail(ctx context.Context, m message) error {
 		msg.Subject(m.Subject)
 		msg.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses out-of-office replies (RFC 3834)
 		msg.SetBodyString(mail.TypeTextPlain, m.String())
-		return mailError(writeMail(session, msg), "the message was rejected")
+		return writeMail(session, msg)
 	})
 }
 
+// mailboxStatus matches the status codes that blame an address, a disabled or full mailbox, or routing and its
+// quotas (RFC 3463). Some servers send them only after the content.
+var mailboxStatus = regexp.MustCompile(`^5\.(1\.|2\.[12]\b|4\.)`)
+
+// writeMail sends the content. Only a permanent failure after it is a rejection: earlier replies cannot depend on
+// the content, codes below 500 are temporary, and those below 550 concern the protocol or the login (RFC 5321).
 func writeMail(session *smtp.Client, msg *mail.Msg) error {
+	const meaning = "the message was rejected"
 	w, err := session.Data()
 	if err != nil {
-		return err
+		return mailError(err, meaning)
 	}
 	if _, err := msg.WriteTo(w); err != nil {
-		return err
+		return mailError(err, meaning)
 	}
-	return w.Close()
+
+	err = w.Close()
+	if reply, ok := errors.AsType[*textproto.Error](err); ok && reply.Code >= 550 && !mailboxStatus.MatchString(reply.Msg) {
+		return rejection{mailError(err, meaning)}
+	}
+	return mailError(err, meaning)
 }
 
 // probeMail performs all steps of a delivery before DATA.

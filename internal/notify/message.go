@@ -14,6 +14,9 @@ const (
 	maxAlertObjects = 20
 	// maxAlertTextBytes is the maximum length of each text in bytes; the environment's size is limited.
 	maxAlertTextBytes = 4 << 10
+
+	// valueLevel is the level of every alarm on values.
+	valueLevel = "value"
 )
 
 // message is one alert. Scripts and webhooks depend on its JSON names.
@@ -30,6 +33,7 @@ type message struct {
 	From        string    `json:"from"`            // the sending host
 	Cluster     string    `json:"cluster"`         // the cluster's name, or empty
 	Subject     string    `json:"subject"`
+	Past        bool      `json:"past,omitempty"` // see ValueAlert
 }
 
 func newMessage(changes []alarm.Change, from Duty) message {
@@ -61,6 +65,17 @@ func testMessage(from Duty, description, action string) message {
 		Description: description, Action: action, From: from.Self, Cluster: Sanitize(from.ClusterName),
 	}
 	return m.withSubject("alerts from " + from.Self)
+}
+
+// short returns m without objects, tags, values and links, for a receiver that has rejected m.
+func (m message) short() message {
+	m.Object, m.Help, m.Trend = "", "", ""
+	m.Description = "The details were rejected, for example by a filter. This message does not say which objects it concerns."
+	m.Action = "see what is active on the console's page Alarms"
+	if m.Past {
+		return m.withSubject(m.Code + " (late report of past trips, details omitted)")
+	}
+	return m.withSubject(fmt.Sprintf("%s (%s, details omitted)", m.Code, m.Level))
 }
 
 func (m message) withSubject(topic string) message {
@@ -97,14 +112,17 @@ func joinNames(changes []alarm.Change, name func(alarm.Change) string) string {
 
 // String returns the message as readable text.
 func (m message) String() string {
-	if m.Trend != "" {
-		return fmt.Sprintf("%s\n\n%s\n\nTrend: %s\nSent by %s.\n", m.Subject, m.Description, m.Trend, m.From)
+	text := fmt.Sprintf("%s\n\n%s\n", m.Subject, m.Description)
+	if m.Action != "" {
+		text += fmt.Sprintf("Action: %s\n", m.Action)
 	}
 
-	text := fmt.Sprintf("%s\n\n%s\nAction: %s\n", m.Subject, m.Description, m.Action)
-	if m.Help != "" {
+	switch {
+	case m.Trend != "":
+		return text + fmt.Sprintf("\nTrend: %s\nSent by %s.\n", m.Trend, m.From)
+	case m.Help != "":
 		text += fmt.Sprintf("Help: %s or tnode help %s\n", m.Help, m.Code)
-	} else if m.State == "raised" {
+	case m.State == "raised" && m.Level != valueLevel:
 		text += fmt.Sprintf("Help: tnode help %s\n", m.Code)
 	}
 	return text + fmt.Sprintf("\nSince %s. Sent by %s.\n", m.Since.Format(time.RFC3339), m.From)

@@ -22,6 +22,10 @@ const TestTimeout = 25 * time.Second
 // Arbitrator names the arbitrator in the alarms and the test results of a cluster.
 const Arbitrator = "arbitrator"
 
+// droppedAlert is the object of the alarm about a dropped alert. It names no machine, because the machine's path
+// works: another host that stood in for it would repeat its alerts.
+const droppedAlert = "dropped alert"
+
 // A Duty determines which alerts this machine sends. Machines are named as in the objects of alarms.
 type Duty struct {
 	Self        string
@@ -128,16 +132,25 @@ func (n *Notifier) Notified() (common []alarm.Notified) {
 	return common
 }
 
-// Findings returns an AlertFails finding for the named machine if one of its targets fails.
-func (n *Notifier) Findings(machine string) []alarm.Finding {
-	reasons := n.failures(nil)
-	if len(reasons) == 0 {
-		return nil
+// Findings returns an AlertFails finding for the named machine if one of its targets fails, and another
+// if it has recently dropped an alert.
+func (n *Notifier) Findings(machine string) (found []alarm.Finding) {
+	if reasons := n.failures(nil); len(reasons) > 0 {
+		found = append(found, alarm.Finding{
+			Code: alarm.AlertFails, Object: machine, Description: "it cannot send alerts: " + strings.Join(reasons, "; "),
+			Action: "correct the cause, and run " + n.Program + " alerts test; to change a password, add the target again",
+		})
 	}
-	return []alarm.Finding{{
-		Code: alarm.AlertFails, Object: machine, Description: "it cannot send alerts: " + strings.Join(reasons, "; "),
-		Action: "correct the cause, and run " + n.Program + " alerts test; to change a password, add the target again",
-	}}
+
+	for _, c := range n.roster().couriers {
+		if drop := c.recentDrop(); drop != "" {
+			return append(found, alarm.Finding{
+				Code: alarm.AlertFails, Object: droppedAlert, Description: drop,
+				Action: "check the active alarms, correct the receiver's filter, and run " + n.Program + " alerts test",
+			})
+		}
+	}
+	return found
 }
 
 // failures describes the failures of all couriers but except.
@@ -166,7 +179,7 @@ type Result struct {
 func (r Result) Failed() bool { return r.Error != "" }
 
 // Test sends a test message to each of the targets or, if there are none, to the configured ones.
-// For a configured target, the outcome counts like that of an alert.
+// For a configured target, the outcome counts like that of an alert, and ends the alarm about a dropped one.
 func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err error) {
 	if len(targets) == 0 {
 		if targets, err = n.Targets(); err != nil {
@@ -188,6 +201,7 @@ func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err 
 			}
 			if c := n.roster().find(t); c != nil && ctx.Err() == nil {
 				c.recordDelivery(output, err)
+				c.recordDrop("")
 			}
 		})
 	}

@@ -136,6 +136,21 @@ func (t Target) String() string {
 	return u.Scheme + "://" + u.Host + "/***"
 }
 
+// A rejection is a response that may be caused by the content of a message. Some receivers give the same
+// response to every message, for example for a revoked key, so a rejection alone proves nothing.
+type rejection struct{ error }
+
+func isRejection(err error) bool { return errors.As(err, new(rejection)) }
+
+var errNoResponse = errors.New("the server did not respond in time")
+
+// isUnreachable reports whether err is a failure to connect, or the silence of a web server. No mail server has then seen a login.
+func isUnreachable(err error) bool {
+	e, ok := errors.AsType[*net.OpError](err)
+	dialFailed := ok && e.Op == "dial"
+	return dialFailed || errors.Is(err, errNoResponse)
+}
+
 // send delivers m, or calls a heartbeat URL. output is that of a command.
 func (t Target) send(ctx context.Context, m message) (output string, err error) {
 	switch {
@@ -180,7 +195,7 @@ func connectionError(err error) error {
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return errors.New("the server did not respond in time")
+		return errNoResponse
 	case errors.Is(err, io.EOF):
 		return errors.New("the server closed the connection")
 	}

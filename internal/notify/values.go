@@ -2,6 +2,8 @@ package notify
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,13 +24,15 @@ type ValueAlert struct {
 	Since  time.Time
 	Lines  []string // the events
 	Trend  string   // the URL of their chart
+	Past   bool     // the trips are over, so the alert neither raises nor clears anything
 
 	// Confirm removes the alert from its Outbox. It is idempotent.
 	Confirm func(context.Context) error
 }
 
-// An Outbox returns the next alert that is due for the named target, or nil.
-type Outbox func(ctx context.Context, target string) (*ValueAlert, error)
+// An Outbox returns the next alert that is due for the named target, or nil. It skips the alarms in except.
+// It returns the alerts of one alarm in order, each until that is confirmed.
+type Outbox func(ctx context.Context, target string, except []string) (*ValueAlert, error)
 
 // ValueTargets returns the names of the targets that get alerts on values.
 func (n *Notifier) ValueTargets() (names []string) {
@@ -41,17 +45,31 @@ func (n *Notifier) ValueTargets() (names []string) {
 	return names
 }
 
-// valueQueue is the state of a courier for the alerts of its Outbox.
+// valueQueue is the state of a courier for the alerts of its Outbox. Each alarm has its own backoff, so a failed alert
+// holds up only the later ones of its alarm.
 type valueQueue struct {
-	unconfirmed *ValueAlert // delivered, but still in the Outbox
-	backoff     time.Duration
-	retryAt     time.Time
+	unconfirmed *ValueAlert      // delivered or dropped, but still in the Outbox
+	failed      map[string]retry // by the name of the alarm
+	pausedUntil time.Time        // keeps a backlog of many alarms from flooding a receiver that fails
+}
+
+type retry struct {
+	backoff time.Duration
+	due     time.Time
+}
+
+// retryAt moves the retries of all failed alerts to t.
+func (q *valueQueue) retryAt(t time.Time) {
+	q.pausedUntil = time.Time{}
+	for name, r := range q.failed {
+		q.failed[name] = retry{r.backoff, t}
+	}
 }
 
 // sendValueAlert sends the next alert of the Outbox, and reports whether there was one.
 func (c *courier) sendValueAlert(ctx context.Context) bool {
 	q := &c.values
-	if c.n.Outbox == nil || !c.target.GetsValueAlerts() || time.Now().Before(q.retryAt) {
+	if c.n.Outbox == nil || !c.target.GetsValueAlerts() || time.Now().Before(q.pausedUntil) {
 		return false
 	}
 
@@ -60,16 +78,21 @@ func (c *courier) sendValueAlert(ctx context.Context) bool {
 		c.log.Debug("reading the alerts on values failed", "err", err) // VALUE_ALARM_FAILING reports a lasting failure
 	}
 	if next == nil {
-		q.backoff = 0
 		return false
 	}
 
-	if c.deliver(ctx, valueMessage(next, c.n.Duty())) {
-		*q = valueQueue{unconfirmed: next}
-		c.log.Info("alert sent", "alarm", next.Alarm, "state", next.State)
-	} else {
-		q.backoff = alarm.RetryBackoff.Next(q.backoff)
-		q.retryAt = time.Now().Add(q.backoff)
+	last, isRetry := q.failed[next.Alarm]
+	err = c.sendAlert(ctx, valueMessage(next, c.n.Duty()), isRetry)
+	if err == nil {
+		q.unconfirmed = next
+		delete(q.failed, next.Alarm)
+		return true
+	}
+
+	backoff := alarm.RetryBackoff.Next(last.backoff)
+	q.failed[next.Alarm] = retry{backoff, time.Now().Add(backoff)}
+	if !isRejection(err) {
+		q.pausedUntil = time.Now().Add(alarm.RetryBackoff.Min)
 	}
 	return true
 }
@@ -85,7 +108,24 @@ func (c *courier) nextValueAlert(ctx context.Context) (*ValueAlert, error) {
 		}
 		c.values.unconfirmed = nil
 	}
-	return c.n.Outbox(ctx, c.target.Name())
+
+	// An alarm that has not failed goes first, so that it waits for no retry.
+	q := &c.values
+	next, err := c.n.Outbox(ctx, c.target.Name(), slices.Collect(maps.Keys(q.failed)))
+	if next != nil || err != nil {
+		return next, err
+	}
+
+	notDue := maps.Clone(q.failed)
+	maps.DeleteFunc(notDue, func(_ string, r retry) bool { return !time.Now().Before(r.due) })
+	if len(notDue) == len(q.failed) {
+		return nil, nil
+	}
+	next, err = c.n.Outbox(ctx, c.target.Name(), slices.Collect(maps.Keys(notDue)))
+	if next == nil && err == nil {
+		q.failed = notDue // another host has sent the others
+	}
+	return next, err
 }
 
 func valueMessage(a *ValueAlert, from Duty) message {
@@ -98,12 +138,13 @@ func valueMessage(a *ValueAlert, from Duty) message {
 		State:       a.State,
 		Code:        Sanitize(a.Alarm),
 		Object:      Sanitize(a.Object),
-		Level:       "value",
+		Level:       valueLevel,
 		Since:       a.Since.UTC().Truncate(time.Second),
 		Description: strings.Join(lines, "\n"),
 		Trend:       Sanitize(a.Trend),
 		From:        from.Self,
 		Cluster:     Sanitize(from.ClusterName),
+		Past:        a.Past,
 	}
 	return m.withSubject(m.Code + " " + m.Object)
 }

@@ -8,8 +8,18 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 )
+
+// maxChatBytes keeps the field "text" under Discord's limit of 2,000 characters, however a service counts them.
+const maxChatBytes = 1999
+
+// rejectionStatuses may be caused by the content of a request. The others blame the URL, the login, a rate limit or the server.
+var rejectionStatuses = []int{
+	http.StatusBadRequest, http.StatusNotAcceptable, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity,
+	http.StatusUnavailableForLegalReasons,
+}
 
 // slackEscaper disables Slack's markup for links and mentions. Alert texts may quote other machines.
 var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
@@ -19,11 +29,49 @@ func (t Target) postWebhook(ctx context.Context, m message) error {
 	body, err := json.Marshal(struct {
 		Text string `json:"text"`
 		message
-	}{slackEscaper.Replace(m.String()), m})
+	}{chatText(m), m})
 	if err != nil {
 		return err
 	}
-	return requireSuccess(t.request(ctx, http.MethodPost, t.URL, body))
+
+	status, err := t.request(ctx, http.MethodPost, t.URL, body)
+	err = requireSuccess(status, err)
+	if slices.Contains(rejectionStatuses, status) {
+		return rejection{err}
+	}
+	return err
+}
+
+// chatText returns m as escaped text of at most maxChatBytes bytes. It shortens the longest parts first, and omits a link
+// that does not fit.
+func chatText(m message) string {
+	text := slackEscaper.Replace(m.String())
+	for limit := maxChatBytes; len(text) > maxChatBytes && limit > 0; limit = limit * 15 / 16 {
+		part := m
+		part.Subject, part.Description, part.Action = elide(m.Subject, limit), elide(m.Description, limit), elide(m.Action, limit)
+		if len(m.Trend) > limit {
+			part.Trend = ""
+		}
+		text = slackEscaper.Replace(part.String())
+	}
+	return text
+}
+
+// elide keeps at most maxBytes bytes from the start and the end of s, and marks the gap. It keeps whole lines if it can,
+// because a part of a number would mislead.
+func elide(s string, maxBytes int) string {
+	if len(s) <= maxBytes {
+		return s
+	}
+
+	head, tail := s[:maxBytes*3/4], s[len(s)-maxBytes/4:]
+	if i := strings.LastIndexByte(head, '\n'); i >= 0 {
+		head = head[:i+1]
+	}
+	if i := strings.IndexByte(tail, '\n'); i >= 0 {
+		tail = tail[i:]
+	}
+	return strings.ToValidUTF8(head+"[...]"+tail, "")
 }
 
 func (t Target) callHeartbeat(ctx context.Context) error {

@@ -164,7 +164,7 @@ type waiting struct {
 func (w waiting) isPast() bool { return phase(w.State) == past }
 
 // NextAlert implements notify.Outbox.
-func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAlert, error) {
+func (s *Service) NextAlert(ctx context.Context, target string, except []string) (*notify.ValueAlert, error) {
 	view, now := s.Host.View(), s.now()
 	if _, exists := view.Database(meta.AlarmDatabase); !exists {
 		return nil, nil
@@ -172,6 +172,13 @@ func (s *Service) NextAlert(ctx context.Context, target string) (*notify.ValueAl
 
 	var all []waiting
 	unsent := fmt.Sprintf("FROM %s WHERE target = %s AND ts > %d AND sent = false", outboxTable, text(target).SQL(), now-int64(outboxTime))
+	if len(except) > 0 {
+		var names []string
+		for _, name := range except {
+			names = append(names, text(name).SQL())
+		}
+		unsent += " AND alarm NOT IN (" + strings.Join(names, ", ") + ")"
+	}
 	statement := fmt.Sprintf("SELECT ts, urgent, alarm, state, since, series, events, trend %s ORDER BY ts LIMIT %d", unsent, maxWaiting)
 	err := s.query(ctx, statement, func(row []sql.Value) {
 		all = append(all, waiting{queued: row[0].Int, urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
@@ -267,7 +274,7 @@ func nextDue(all []waiting, now int64) []waiting {
 // is raised again, so its state is raised, and it lists active, the result of activeLines.
 func combinePast(alerts []waiting, trips int64, active []string) notify.ValueAlert {
 	combined := alerts[0].ValueAlert
-	combined.State, combined.Lines = string(raised), nil
+	combined.State, combined.Past, combined.Lines = string(raised), true, nil
 	for _, w := range alerts {
 		combined.Lines = append(combined.Lines, w.Lines...)
 	}

@@ -25,8 +25,16 @@ type Server struct {
 	Addr string
 	CA   string // its certificate in PEM format
 
-	mu   sync.Mutex
-	mail []string
+	mu     sync.Mutex
+	mail   []string
+	filter func(message string) *smtp.SMTPError
+}
+
+// SetFilter makes the server refuse each message for which filter returns a reply.
+func (s *Server) SetFilter(filter func(message string) *smtp.SMTPError) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.filter = filter
 }
 
 // Start runs a server until the test ends. mode is "starttls", "tls", or "plain" for a relay without
@@ -106,6 +114,11 @@ func (s *session) Data(r io.Reader) error {
 	text, err := io.ReadAll(r)
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()
+	if s.server.filter != nil {
+		if reply := s.server.filter(string(text)); reply != nil {
+			return reply
+		}
+	}
 	s.server.mail = append(s.server.mail, string(text))
 	return err
 }
