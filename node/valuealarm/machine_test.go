@@ -132,9 +132,10 @@ func TestPartsOfBacklogMakeOneMessage(t *testing.T) {
 	expect.Equal(t, len(nextDue(parts, int64(pastCalmTime+2*minRest))), 2)
 	expect.Equal(t, nextDue(append(parts, part(2*minRest, raised)), int64(2*minRest))[0].State, "raised", "the present does not wait")
 
-	message := combinePast(parts, 30, nil)
+	message := combinePast(parts, 30, activeSeries{})
 	expect.Equal(t, message.State+": "+message.Object, "raised: tank=1 (late report of 30 past trips)")
-	expect.Equal(t, message.Lines[2], "and 28 more: see alarm_log.history")
+	expect.Equal(t, message.Lines[4], "and 28 more: see alarm_log.history")
+	expect.Equal(t, message.Past, true)
 }
 
 func TestScopeAndLimits(t *testing.T) {

@@ -1,6 +1,7 @@
 package valuealarm
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -33,6 +34,8 @@ const (
 	outboxTime = 7 * 24 * time.Hour
 	// maxWaiting is how many alerts of a target are read at once.
 	maxWaiting = 500
+	// activeTimeout bounds the search for the active series. It is less than package notify allows for NextAlert.
+	activeTimeout = 2 * time.Second
 )
 
 // past is the state in the outbox of an alert about trips that were over before they were found.
@@ -106,10 +109,7 @@ func (s *Service) outboxValues(reports []report, urgent bool) []sql.Value {
 	}
 
 	bySeries := slices.CompactFunc(slices.Clone(reports), func(a, b report) bool { return a.child == b.child })
-	series, trend := sql.Truncate(first.series, textBytes/2), first.trend
-	if len(bySeries) > 1 {
-		series += fmt.Sprintf(" and %d more", len(bySeries)-1)
-	}
+	series, trend := seriesList(first.series, len(bySeries)), first.trend
 	if first.ended == 0 && !slices.ContainsFunc(reports, func(r report) bool { return !r.late }) {
 		series += " (late)"
 	}
@@ -154,7 +154,7 @@ func (s *Service) uniqueNow() int64 {
 	return s.lastQueued
 }
 
-// A waiting alert is a row of the outbox that has not been sent.
+// A waiting alert is a row of the outbox that has not been sent. Its Trend lacks the console's address.
 type waiting struct {
 	notify.ValueAlert
 	queued int64
@@ -187,7 +187,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 			Since:  time.Unix(0, row[4].Int),
 			Object: row[5].Text,
 			Lines:  strings.Split(row[6].Text, "\n"),
-			Trend:  s.ConsoleURL + "/" + row[7].Text,
+			Trend:  row[7].Text,
 		}})
 	})
 	due := nextDue(all, now)
@@ -195,8 +195,9 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 		return nil, err
 	}
 
-	alert := combine(due)
-	if due[0].isPast() {
+	alert := due[0].ValueAlert
+	switch {
+	case due[0].isPast():
 		// Only an outbox with such an alert is sure to have the column.
 		newest := due[len(due)-1].queued
 		statement := fmt.Sprintf("SELECT SUM(trips) %s AND alarm = %s AND ts <= %d", unsent, text(alert.Alarm).SQL(), newest)
@@ -204,12 +205,11 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 		if err := s.query(ctx, statement, func(row []sql.Value) { trips = row[0].Int }); err != nil {
 			return nil, err
 		}
-		active, err := s.activeLines(ctx, alert.Alarm)
-		if err != nil {
-			return nil, err
-		}
-		alert = combinePast(due, trips, active)
+		alert = combinePast(due, trips, s.readActive(ctx, alert))
+	case len(due) > 1:
+		alert = combine(due, s.readActive(ctx, alert))
 	}
+	alert.Trend = s.ConsoleURL + "/" + alert.Trend
 	if a, ok := view.Alarm(alert.Alarm); ok {
 		alert.Lines = append(alert.Lines, "", string(a.Text))
 	}
@@ -223,16 +223,45 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	return &alert, nil
 }
 
-// activeLines describes the start of each raised series of an alarm.
-func (s *Service) activeLines(ctx context.Context, name string) (lines []string, _ error) {
-	a, _ := s.Host.View().Alarm(name)
-	err := s.eachRaised(ctx, "alarm = "+text(name).SQL(), func(c change) {
+// activeSeries is the present state of an alarm, with which a combined message begins.
+type activeSeries struct {
+	starts []change // of the raised series
+	lines  []string
+}
+
+// readActive returns the present state of the alarm of oldest, the first alert of a message. If the history cannot be read
+// in time, the lines say so, because the message must leave all the same.
+func (s *Service) readActive(ctx context.Context, oldest notify.ValueAlert) (active activeSeries) {
+	ctx, cancel := context.WithTimeout(ctx, activeTimeout)
+	defer cancel()
+	a, _ := s.Host.View().Alarm(oldest.Alarm)
+	err := s.eachRaised(ctx, "alarm = "+text(oldest.Alarm).SQL(), func(c change) {
 		if c.isOf(a) {
-			lines = append(lines, s.line(report{change: c}))
+			active.starts = append(active.starts, c)
 		}
 	})
-	slices.Sort(lines)
-	return lines, err
+	if err != nil {
+		return activeSeries{lines: []string{"Active now: see SHOW VALUE ALARMS"}}
+	}
+	if len(active.starts) == 0 {
+		return activeSeries{lines: []string{"Active now: none"}}
+	}
+
+	// The series that have been active longest come first, except for those that earlier messages have reported.
+	slices.SortFunc(active.starts, func(a, b change) int { return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.series, b.series)) })
+	reportedBefore := oldest.Since.Add(-window).UnixNano()
+	if i := slices.IndexFunc(active.starts, func(c change) bool { return c.since >= reportedBefore }); i > 0 {
+		active.starts = slices.Concat(active.starts[i:], active.starts[:i])
+	}
+
+	active.lines = []string{"Active now:"}
+	for _, c := range active.starts[:min(len(active.starts), maxLines)] {
+		active.lines = append(active.lines, s.line(report{change: c}))
+	}
+	if more := len(active.starts) - maxLines; more > 0 {
+		active.lines = append(active.lines, fmt.Sprintf("and %d more series: see SHOW VALUE ALARMS", more))
+	}
+	return active
 }
 
 // nextDue returns the alerts of one alarm that make up the next message, or nil. all is in time order.
@@ -271,26 +300,25 @@ func nextDue(all []waiting, now int64) []waiting {
 }
 
 // combinePast makes one message of alerts about a number of past trips. It may be the last message about a series that
-// is raised again, so its state is raised, and it lists active, the result of activeLines.
-func combinePast(alerts []waiting, trips int64, active []string) notify.ValueAlert {
-	combined := alerts[0].ValueAlert
-	combined.State, combined.Past, combined.Lines = string(raised), true, nil
+// is raised again, so its state is raised.
+func combinePast(alerts []waiting, trips int64, active activeSeries) notify.ValueAlert {
+	var lines []string
 	for _, w := range alerts {
-		combined.Lines = append(combined.Lines, w.Lines...)
+		lines = append(lines, w.Lines...)
 	}
-	combined.Lines = combined.Lines[:min(len(combined.Lines), 2*maxLines)]
-	if more := trips - int64(len(combined.Lines)); more > 0 {
-		combined.Lines = append(combined.Lines, fmt.Sprintf("and %d more: see %s", more, historyTable))
+	lines = lines[:min(len(lines), 2*maxLines)]
+	if more := trips - int64(len(lines)); more > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more: see %s", more, historyTable))
 	}
+
+	combined := alerts[0].ValueAlert
+	combined.State, combined.Past = string(raised), true
+	combined.Lines = slices.Concat(active.lines, []string{"", "This report clears nothing. These trips are over:"}, lines)
 
 	present := ""
-	if len(active) > 0 {
-		present = fmt.Sprintf("; %d series active now", len(active))
-		combined.Lines = append(combined.Lines, "", "Active now:")
-		combined.Lines = append(combined.Lines, active[:min(len(active), maxLines)]...)
+	if len(active.starts) > 0 {
+		present = fmt.Sprintf("; %d series active now", len(active.starts))
 	}
-	combined.Lines = append(combined.Lines, "", "This report clears nothing. SHOW VALUE ALARMS lists all that is active now.")
-
 	if slices.ContainsFunc(alerts, func(w waiting) bool { return w.Object != combined.Object }) {
 		combined.Object += " and others"
 	}
@@ -302,13 +330,10 @@ func combinePast(alerts []waiting, trips int64, active []string) notify.ValueAle
 	return combined
 }
 
-// combine makes one alert of several. The last start, if there is one, gives the subject.
-func combine(alerts []waiting) notify.ValueAlert {
-	combined := alerts[0].ValueAlert
-	if len(alerts) == 1 {
-		return combined
-	}
-
+// combine makes one alert of several. If one of them is a start, the subject names a series that is still active,
+// or else that of the last start.
+func combine(alerts []waiting, active activeSeries) notify.ValueAlert {
+	var combined notify.ValueAlert
 	var lines []string
 	for _, w := range alerts {
 		lines = append(lines, w.Lines...)
@@ -316,7 +341,22 @@ func combine(alerts []waiting) notify.ValueAlert {
 			combined = w.ValueAlert
 		}
 	}
+
+	if phase(combined.State) == raised && len(active.starts) > 0 {
+		first := active.starts[0]
+		combined.Object = seriesList(first.series, len(active.starts))
+		combined.Since, combined.Trend = time.Unix(0, first.since), first.trend
+	}
 	heading := fmt.Sprintf("This combines %d alerts. %s has all events; the last are:", len(alerts), historyTable)
-	combined.Lines = append([]string{heading}, lines[max(0, len(lines)-2*maxLines):]...)
+	combined.Lines = slices.Concat(active.lines, []string{"", heading}, lines[max(0, len(lines)-2*maxLines):])
 	return combined
+}
+
+// seriesList names the first of n series.
+func seriesList(first string, n int) string {
+	first = sql.Truncate(first, textBytes/2)
+	if n == 1 {
+		return first
+	}
+	return fmt.Sprintf("%s and %d more", first, n-1)
 }

@@ -36,6 +36,7 @@ type site struct {
 
 	mu     sync.Mutex
 	alerts []string
+	status func(text string) int // of the webhook's response; nil accepts all alerts
 }
 
 func startSite(t *testing.T, hosts int, config ...string) *site {
@@ -43,11 +44,15 @@ func startSite(t *testing.T, hosts int, config ...string) *site {
 	s := &site{Cluster: testhost.New(t, hosts, config...).Start(), began: time.Now()}
 	s.Exec(fmt.Sprint("CREATE DATABASE plant VGROUPS 2 REPLICA ", hosts))
 
-	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var alert struct{ Text string }
 		if json.NewDecoder(r.Body).Decode(&alert) == nil {
 			s.mu.Lock()
 			defer s.mu.Unlock()
+			if s.status != nil && s.status(alert.Text) != http.StatusOK {
+				w.WriteHeader(s.status(alert.Text))
+				return
+			}
 			s.alerts = append(s.alerts, alert.Text)
 		}
 	}))
