@@ -80,6 +80,9 @@ func (m message) short() message {
 
 func (m message) withSubject(topic string) message {
 	m.Subject = m.State + ": " + topic
+	if m.Level == valueLevel {
+		m.Subject = markValueSubject(m.Subject, m.Code)
+	}
 	if m.Cluster != "" {
 		m.Subject = fmt.Sprintf("[%s] %s", m.Cluster, m.Subject)
 	}

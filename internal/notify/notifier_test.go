@@ -331,3 +331,18 @@ func TestAlertNamesTheCluster(t *testing.T) {
 		t.Errorf("the alert lacks the name: %+v", m)
 	}
 }
+
+func TestValueAlertCannotImitateCluster(t *testing.T) {
+	for _, c := range []struct{ name, series, want string }{
+		{"tank_full", "tank=North (late)", "raised: tank_full tank=North (late)"},
+		{"NO_MASTER", "cluster (critical)", "alarm on values raised: NO_MASTER cluster [critical]"},
+		{"no_master", "cluster", "alarm on values raised: no_master cluster"},
+		{"NО_MASTER cluster", "t", "alarm on values raised: NО_MASTER cluster t"}, // with a Cyrillic letter
+		{"a", "b=DISK_FULL dnode 1 (Critical)", "raised: a b=DISK_FULL dnode 1 [Critical]"},
+	} {
+		m := valueMessage(&ValueAlert{Alarm: c.name, State: "raised", Object: c.series}, Duty{ClusterName: "plant"})
+		if m.Subject != "[plant] "+c.want {
+			t.Errorf("got %q, want %q", m.Subject, c.want)
+		}
+	}
+}

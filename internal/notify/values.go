@@ -3,6 +3,7 @@ package notify
 import (
 	"context"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -147,4 +148,20 @@ func valueMessage(a *ValueAlert, from Duty) message {
 		Past:        a.Past,
 	}
 	return m.withSubject(m.Code + " " + m.Object)
+}
+
+var (
+	plainName    = regexp.MustCompile(`^[a-z0-9_]+$`)
+	clusterLevel = regexp.MustCompile(`(?i)\((critical|warning)\)`)
+)
+
+// markValueSubject keeps the subject of the named alarm from passing for an alarm of the cluster, with people or mail
+// rules. Any account may choose names and tags.
+func markValueSubject(subject, name string) string {
+	subject = clusterLevel.ReplaceAllString(subject, "[$1]")
+	isCode := alarm.Code(strings.ToUpper(name)).Level() != 0
+	if isCode || !plainName.MatchString(name) {
+		return "alarm on values " + subject
+	}
+	return subject
 }
