@@ -88,7 +88,7 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 		}
 		return compare(a.Alarm, b.Alarm)
 	})
-	return slices.DeleteFunc(list, func(c Change) bool { return !sameText(c, list[0]) })
+	return slices.DeleteFunc(list, func(c Change) bool { return !c.HasTextOf(list[0]) })
 }
 
 // awaitsCause reports whether the alarm is so new that its cause may not be raised yet. A group
@@ -98,8 +98,9 @@ func (e *ledgerEntry) awaitsCause(now time.Time) bool {
 	return hasLateCause && now.Sub(e.Since) < sustainedDelay+resyncDelay
 }
 
-func sameText(a, b Change) bool {
-	return a.Raised == b.Raised && a.Code == b.Code && a.Description == b.Description && a.Action == b.Action
+// HasTextOf reports whether c and other can share a message, which lists both objects.
+func (c Change) HasTextOf(other Change) bool {
+	return c.Raised == other.Raised && c.Code == other.Code && c.Description == other.Description && c.Action == other.Action
 }
 
 // update brings the entries in line with the active alarms.

@@ -3,6 +3,7 @@ package alerts
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -47,7 +48,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		found, overview := m.Check()
 		mode := overview.WorstMode()
 		changes := board.Step(now, found)
-		for _, c := range changes {
+		for _, c := range mergeObjects(changes) {
 			m.logChange(now, c)
 		}
 		if len(changes) > 0 && m.OnChange != nil {
@@ -60,6 +61,19 @@ func (m *Monitor) Run(ctx context.Context) error {
 		m.state.Store(next)
 	}
 	return nil
+}
+
+// mergeObjects makes one change of those that differ only in their object and start time. One fault would otherwise
+// be logged for each database.
+func mergeObjects(changes []alarm.Change) (merged []alarm.Change) {
+	for _, c := range changes {
+		if i := slices.IndexFunc(merged, c.HasTextOf); i >= 0 {
+			merged[i].Object += ", " + c.Object
+		} else {
+			merged = append(merged, c)
+		}
+	}
+	return merged
 }
 
 // logChange logs that an alarm was raised or cleared.

@@ -52,3 +52,22 @@ func TestAlarmsAreLoggedOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestOneFaultIsLoggedOnceForAllDatabases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		m := &Monitor{Log: slog.New(slog.NewTextHandler(&log, nil)), Check: func() ([]alarm.Finding, status.Overview) {
+			return []alarm.Finding{
+				{Code: alarm.Async, Object: "database a", Description: "dnode 2 is offline"},
+				{Code: alarm.Async, Object: "database b", Description: "it has fewer replicas"},
+				{Code: alarm.Async, Object: "database c", Description: "dnode 2 is offline"},
+			}, status.Overview{}
+		}}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		m.Run(ctx)
+		if strings.Count(log.String(), "\n") != 2 || !strings.Contains(log.String(), `code=ASYNC object="database a, database c"`) {
+			t.Errorf("unexpected log:\n%s", log.String())
+		}
+	})
+}
