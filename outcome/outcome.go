@@ -12,6 +12,8 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -54,6 +56,22 @@ func Of(err error) Outcome {
 
 // MayHaveTakenEffect reports whether a statement that failed with err may still have taken effect.
 func MayHaveTakenEffect(err error) bool { return err != nil && Of(err) == Unknown }
+
+// OfRead returns err as the error of a request that changes nothing. Calls between hosts report an unknown outcome
+// for any request that got no response, and the client would be told that its query may have been stored.
+func OfRead(err error) error {
+	if !errors.Is(err, consensus.ErrUnknownOutcome) && !errors.Is(err, peer.ErrBroken) {
+		return err
+	}
+
+	const cause = "the query got no response from another host; try again"
+	if e, ok := errors.AsType[*NoMasterError](err); ok {
+		plain := *e
+		plain.Err = errors.New(cause)
+		return &plain
+	}
+	return &CodedError{Code: errcode.OutOfService, Text: unavailable + cause}
+}
 
 // A CodedError is an error with a client-visible code. Coded errors from other hosts are decoded to
 // this type.

@@ -248,7 +248,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 
 	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)
 	if err != nil {
-		return nil, err
+		return nil, outcome.OfRead(err)
 	}
 
 	s.Permit = e.access.NewPermit(s, needs...)
@@ -285,6 +285,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if err != nil {
 		if ctxErr := ctx.Err(); ctxErr != nil {
 			return nil, ctxErr // the caller has cancelled the statement
+		}
+		if properties.Effect == sql.ReadsOnly {
+			err = outcome.OfRead(err)
 		}
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -85,6 +86,35 @@ func TestLocalUnknownOutcomeIsReported(t *testing.T) {
 	_, err := e.Run(t.Context(), access.Session{User: "root"}, []byte("INSERT INTO d.t VALUES (NOW, 1)"))
 	if !errors.Is(err, consensus.ErrUnknownOutcome) {
 		t.Errorf("got %v, want an unknown outcome", err)
+	}
+}
+
+// silentLeader is a host whose forwarded requests get no response.
+type silentLeader struct {
+	*isolatedHost
+	err error
+}
+
+func (*silentLeader) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
+
+func (s *silentLeader) Forward(context.Context, id.Group, string, []byte) ([]byte, error) {
+	return nil, s.err
+}
+
+func TestFailedReadHasNoUnknownOutcome(t *testing.T) {
+	view := &meta.View{Users: []meta.User{{Name: "root", Super: true}}, Databases: []meta.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}}}
+	for cause, want := range map[error]string{
+		consensus.ErrUnknownOutcome: "no response from another host",
+		&outcome.NoMasterError{Group: 2, WaitingFor: "dnode 2", Err: consensus.ErrUnknownOutcome}: "is waiting for dnode 2",
+	} {
+		host := &silentLeader{&isolatedHost{leaderlessGroup: &leaderlessGroup{}, view: view}, cause}
+		e := newEngine(Config{Boot: 2}, host, slog.New(slog.DiscardHandler))
+		for _, statement := range []string{"SELECT * FROM d.t", "SELECT * FROM `d*`.t", "DESCRIBE d.t", "SHOW d.TABLES"} {
+			_, err := e.Run(t.Context(), access.Session{User: "root"}, []byte(statement))
+			if outcome.Of(err) != outcome.Elsewhere || !strings.Contains(outcome.Coded(err).Text, want) {
+				t.Errorf("%s: got %v, want %q", statement, outcome.Coded(err), want)
+			}
+		}
 	}
 }
 

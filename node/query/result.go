@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file defines Result, which a protocol handler reads one page at a time. A Result is used by
@@ -90,7 +91,7 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 	if err != nil {
 		r.next = nil
 	}
-	return r.Rows > 0, err
+	return r.Rows > 0, outcome.OfRead(err)
 }
 
 // Err returns an error if the client must get no more rows, because the query was stopped or the

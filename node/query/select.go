@@ -94,7 +94,7 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
-			return sql.Locate(err, text)
+			return sql.Locate(outcome.OfRead(err), text)
 		}
 		if q, ok := s.parsed.(*sql.InsertSelect); ok {
 			return s.insertResult(ctx, q, result)
