@@ -6,11 +6,13 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file connects tnode pipe to a cluster: the source of a pipe, or its sink, which receives
@@ -67,7 +69,7 @@ type cluster struct {
 	skippedHosts map[string]error // why hosts were left out of pipeURLs
 
 	hostArgs      map[string]string // maps each of Config.EndPoints back to its element of Hosts
-	discoveryDone bool              // discoverHosts has run
+	discoveryDone bool              // discoverHosts has run, or would be denied
 	// aliases holds the URLs of all data hosts under the names that the cluster itself uses. They
 	// serve only to recognize an existing pipe that was created with those names.
 	aliases []string
@@ -94,16 +96,36 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 		c.pipeURLs = append(c.pipeURLs, c.url(host))
 	}
 
+	// The cluster would log each denied request as a warning.
+	hidden, err := c.hidesState(ctx)
+	if hidden || err != nil {
+		c.discoveryDone = true
+		return c, err
+	}
+
 	rows, err := c.query(ctx, "SHOW CLUSTER")
 	if len(rows) > 0 {
 		c.name = cmp.Or(c.hostArgs[c.client.EndPoint()], c.name)
 		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // signed here, but unsigned in SHOW PIPES
 		c.id = fmt.Sprint(uint64(id))
 	}
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == client.CodeDenied {
-		return c, nil // the account of a pipe needs no SYSINFO
-	}
 	return c, err
+}
+
+// hidesState reports whether the login may not see the cluster's ID and hosts, which the account of a pipe does not need.
+// That requires SYSINFO 1 and a grant other than UPLOAD. Only a super user sees other accounts in these lists.
+func (c *cluster) hidesState(ctx context.Context) (bool, error) {
+	if c.Config.User == superUser {
+		return false, nil
+	}
+
+	users, err := c.query(ctx, "SHOW USERS")
+	hasSysinfo := func(u record) bool { return u["super"] == "1" || u["sysinfo"] == "1" }
+	if !slices.ContainsFunc(users, hasSysinfo) {
+		return true, err
+	}
+	grants, err := c.query(ctx, "SHOW GRANTS")
+	return !slices.ContainsFunc(grants, func(g record) bool { return g["privilege"] != "upload" }), err
 }
 
 // record is a result row, keyed by lower-case column name.
@@ -146,7 +168,7 @@ func (c *cluster) wrapError(err error) error {
 		return errors.New("interrupted")
 	case errors.Is(err, client.ErrUnknownOutcome):
 		return fmt.Errorf("%s: %w: run the same command again", subject, err)
-	case isServerErr && refused.Code == client.CodeAuthFailure:
+	case isServerErr && refused.Code == client.CodeAuthFailure && !strings.Contains(refused.Text, errcode.LoginThrottled):
 		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE",
 			subject, c.Config.User, err, flag)
 	case isServerErr:

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
@@ -155,14 +156,19 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 		config.TLS.ServerName = name
 	}
 
+	// A host that is starting has no socket yet. Its port would refuse and log the default password a moment later.
+	isAnonymous := !c.IsSet("user") && !c.Bool("password") && !c.IsSet("password-file")
+	needsSocket := isAnonymous && !hostConfig.DefaultPassword
 	conn, err := api.DialSocket(c.Context, hostConfig.DataDir)
-	if err != nil {
-		return nil //nolint:nilerr // fall back to the port, which requires a password
+	if err == nil {
+		conn.Close()
+	} else if !needsSocket || errors.Is(err, os.ErrPermission) {
+		return nil // fall back to the port, which requires a password
 	}
-	conn.Close()
+
 	config.TLS = nil // the Unix socket needs no encryption
 	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
-	if !c.IsSet("user") && !c.Bool("password") && !c.IsSet("password-file") {
+	if isAnonymous {
 		config.User = "" // send no credentials: access to the socket is sufficient
 	}
 	return nil
@@ -225,6 +231,9 @@ func withExitCode(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure:
+		if strings.Contains(refused.Text, errcode.LoginThrottled) {
+			return fmt.Errorf("%w: your password was not checked, and may be right; on a data host, root need not wait (sudo)", err)
+		}
 		return fmt.Errorf("%w: give the password with -p or --password-file FILE; "+
 			"on a data host, root needs none (sudo); if it is lost or was never set, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):

@@ -6,12 +6,19 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
 // The exit code lets scripts distinguish an unreachable cluster from a statement that failed or
@@ -67,5 +74,35 @@ func TestPasswordOnTheCommandLine(t *testing.T) {
 func TestTLSErrorMentionsClientCertificate(t *testing.T) {
 	if err := withExitCode(client.ErrTLS); !strings.Contains(err.Error(), "--cert and --key") {
 		t.Errorf("got %v, want the flags for a client certificate", err)
+	}
+}
+
+func TestThrottledLoginIsNotBlamedOnPassword(t *testing.T) {
+	throttled := &api.TooManyGuessesError{Wait: time.Second}
+	err := withExitCode(&client.Error{Code: client.CodeAuthFailure, Text: throttled.Error()})
+	if !strings.Contains(err.Error(), "was not checked") || strings.Contains(err.Error(), "tnode password") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// A script waits for a new host with tnode sql, and then runs tnode password. The port may open during an attempt.
+func TestStartingHostGetsNoDefaultPassword(t *testing.T) {
+	var requests atomic.Int32
+	port := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		fmt.Fprintf(w, `{"code":%d}`, client.CodeAuthFailure)
+	}))
+	defer port.Close()
+	dir := t.TempDir()
+	file := filepath.Join(dir, "tnode.cfg")
+	config := fmt.Sprintf("dataDir %s\nhttpPort %d\ndefaultPassword 0\n", dir, port.Listener.Addr().(*net.TCPAddr).Port)
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	app := &cli.App{Commands: []*cli.Command{sqlCommand()}, Writer: io.Discard, ErrWriter: io.Discard}
+	err := app.Run([]string{"tnode", "sql", "-c", file, "-s", "SHOW DATABASES"})
+	if !strings.Contains(fmt.Sprint(err), "is tnode running") || requests.Load() > 0 {
+		t.Errorf("got %v after %d requests to the port", err, requests.Load())
 	}
 }

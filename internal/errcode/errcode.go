@@ -10,6 +10,9 @@ package errcode
 // Uncoded is the code of errors that have none.
 const Uncoded = 0xFFFF
 
+// LoginThrottled is in the text of an AuthFailure whose password was not checked. TDengine has no code for that.
+const LoginThrottled = "too many wrong passwords"
+
 // Availability and resources. Package outcome knows which of these errors may be retried.
 const (
 	CutOff         = 0x000B // the host cannot reach the rest of its cluster

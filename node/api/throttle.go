@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
@@ -77,7 +78,7 @@ type TooManyGuessesError struct {
 // Error names the address and the time that it must wait.
 func (e *TooManyGuessesError) Error() string {
 	wait := (e.Wait + time.Second - 1).Truncate(time.Second) // rounded up
-	return fmt.Sprintf("%v: too many wrong passwords from %s; try again in %v", ErrAuthFailed, formatAddress(e.From), wait)
+	return fmt.Sprintf("%v: %s from %s; try again in %v", ErrAuthFailed, errcode.LoginThrottled, formatAddress(e.From), wait)
 }
 
 // Unwrap returns ErrAuthFailed.

@@ -60,6 +60,10 @@ func TestHub(t *testing.T) {
 	run(atHub, "CREATE DATABASE plant_ship7 VGROUPS 1", "CREATE USER ship7 PASS '"+shipPassword+"'", "GRANT UPLOAD ON plant_ship7.* TO ship7")
 	mustRunTnode(t, asShip7("start", ship7, "--as-site", "ship7", "--interval", "0", "plant")...)
 	mustRunTnode(t, pipe("start", ship8, "--as-site", "ship8", "plant")...)
+	hub.AwaitLog("plant_ship8")
+	if n := hub.CountLog("permission denied"); n > 0 {
+		t.Errorf("the hub has logged %d refusals of commands that succeeded", n)
+	}
 	awaitCell(t, at8, "SHOW PIPES", "interval_seconds", "60")
 	mustRunTnode(t, pipe("start", ship8, "history")...) // extends the site's pipe
 	checkTnodeFails(t, "not as the site ship9", pipe("start", ship8, "--as-site", "ship9", "plant")...)
