@@ -246,6 +246,7 @@ test-release: ## the files in bin/release, failovers with the ARM and MIPS arbit
 	CI=1 $(GOTEST) -count=1 ./test/packages -rig -release -run 'TestArtifact|TestImage|TestEmulated'
 	GOARCH=arm GOARM=6 $(GOTEST) -exec qemu-arm-static -run '^Fuzz|Format$$|Golden$$' $(ARBITRATOR)
 	GOARCH=arm64 $(GOTEST) -exec qemu-aarch64-static -run '^Fuzz|Format$$|Golden$$' ./vnode/...
+	GOOS=darwin GOARCH=arm64 $(GO) build $(COMPILE) ./cmd/...
 
 install: PROGRAMS = bin
 install: build ## the files of both packages; an existing configuration is kept: DESTDIR=

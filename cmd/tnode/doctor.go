@@ -121,11 +121,10 @@ func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
 
-	var peer *unix.Ucred
 	var sockoptErr error
-	err = raw.Control(func(fd uintptr) { peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	err = raw.Control(func(fd uintptr) { pid, sockoptErr = peerPID(int(fd)) })
 	if err := errors.Join(err, sockoptErr); err != nil {
 		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
-	return int(peer.Pid), nil
+	return pid, nil
 }

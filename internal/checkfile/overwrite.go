@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"syscall"
 )
 
 // This file stores small files that change every few seconds. Replacing a file costs two commits of the file
@@ -63,8 +62,7 @@ func overwrite(path string, b []byte, sync bool) error {
 		err = f.Truncate(int64(len(b)))
 	}
 	if err == nil && sync {
-		// fsync would commit the journal for the modification time.
-		err = os.NewSyscallError("fdatasync "+path, syscall.Fdatasync(int(f.Fd())))
+		err = SyncData(f)
 	}
 	return cmp.Or(err, f.Close())
 }

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
 // This file declares the file operations that the log needs, and implements them on a real
@@ -178,26 +180,16 @@ func (d dirFS) SyncDir() error {
 	return errors.Join(err, f.Close())
 }
 
-// dirFile is an os.File whose Sync uses fdatasync, which skips metadata such as the modification
+// dirFile is an os.File whose Sync skips metadata such as the modification
 // time. On a preallocated file that costs a third of a full fsync.
-type dirFile struct {
-	*os.File
-	fd int
-}
+type dirFile struct{ *os.File }
 
 func openFile(path string, flag int) (File, error) {
 	f, err := os.OpenFile(path, flag, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	return &dirFile{File: f, fd: int(f.Fd())}, nil
+	return &dirFile{f}, nil
 }
 
-func (f *dirFile) Sync() error {
-	for {
-		err := syscall.Fdatasync(f.fd)
-		if !errors.Is(err, syscall.EINTR) {
-			return os.NewSyscallError("fdatasync "+f.Name(), err)
-		}
-	}
-}
+func (f *dirFile) Sync() error { return checkfile.SyncData(f.File) }

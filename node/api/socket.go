@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,7 +22,7 @@ const (
 	// so that an operator can connect regardless of the number of clients.
 	maxSocketConns = 64
 	// maxSocketPath is the longest path that fits in sockaddr_un with its terminating NUL.
-	maxSocketPath = 107
+	maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 	superUser     = "root" // exists in every cluster and cannot be dropped
 )
 
@@ -45,16 +44,9 @@ func ListenSocket(dataDir string) (*Socket, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("remove the socket of an earlier process: %w", err)
 	}
-	// Linux creates the file with the mode of the socket, so setting the mode before bind
-	// leaves no window in which other users could connect.
-	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		var failed error
-		err := c.Control(func(fd uintptr) { failed = unix.Fchmod(int(fd), 0o600) })
-		return errors.Join(err, failed)
-	}}
 	var l net.Listener
 	err := withSocketPath(dataDir, func(path string) (err error) {
-		l, err = private.Listen(context.Background(), "unix", path)
+		l, err = listenPrivate(path)
 		return err
 	})
 	if err != nil {
