@@ -17,6 +17,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
 )
 
 // This file implements both ends of tarbitrator key. The key is stored outside the data directory, so that it
@@ -76,7 +78,7 @@ func keyCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 				return err
 			}
 
-			k, err := ensureKey(cmp.Or(c.Args().First(), c.String("enrol-key"), defaultKeyFile))
+			k, err := ensureKey(cmp.Or(c.Args().First(), c.String("enrol-key"), defaultKeyFile), conf.dataDir)
 			if err != nil {
 				return err
 			}
@@ -100,17 +102,28 @@ To create a cluster, pass the key to tnode init --enrol-key - in the same way.
 	}
 }
 
-// ensureKey returns the key in file, which it creates if necessary.
-func ensureKey(file string) (enrolKey, error) {
+// ensureKey returns the key in file, which it creates if necessary. The arbitrator of dataDir can read
+// the file at its next start, also in a new container.
+func ensureKey(file, dataDir string) (enrolKey, error) {
 	k, err := readKey(file)
-	if !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		k, err = createKey(file)
+	}
+	if err != nil {
 		return k, err
+	}
+	return k, owner.GiveKey(dataDir, k.File)
+}
+
+func createKey(file string) (enrolKey, error) {
+	if err := mounts.CheckVolume(filepath.Dir(file)); err != nil {
+		return enrolKey{}, fmt.Errorf("generate key: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return k, fmt.Errorf("generate key: %w", err)
+		return enrolKey{}, fmt.Errorf("generate key: %w", err)
 	}
 	if err := keyfile.Create(file); err != nil {
-		return k, err
+		return enrolKey{}, err
 	}
 	return readKey(file)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
@@ -122,6 +123,9 @@ func join(c *cli.Context) error {
 // the configuration before it changes anything.
 func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Token) error {
 	if err := d.set(flagSettings(c)...); err != nil {
+		return err
+	}
+	if err := mounts.CheckVolume(d.config.DataDir); err != nil { // the token admits only the key that is stored there
 		return err
 	}
 	self, err := record.ReadIdentity(d.config.DataDir)

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/data/recovery"
@@ -39,6 +41,11 @@ func salvageCommand() *cli.Command {
 			config, _, err := readConfig(c.String("config"))
 			if err != nil {
 				return &exitError{exitUsage, err}
+			}
+
+			// The file may become the only copy of its rows, so it must outlive a container.
+			if err := mounts.CheckVolume(filepath.Dir(c.Args().First())); err != nil {
+				return err
 			}
 
 			// Create the file before dropping root privileges. A partial one fails tnode backup verify.

@@ -16,12 +16,15 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -98,7 +101,22 @@ func openDraft(c *cli.Context) (*draft, error) {
 	if d.systemd && os.Geteuid() != 0 {
 		return nil, errors.New("only root can configure and start the service; try sudo")
 	}
+	if err := checkConfigDir(filepath.Dir(path)); err != nil {
+		return nil, fmt.Errorf("nothing was written: %w", err)
+	}
 	return d, nil
+}
+
+// checkConfigDir returns an error if dir is not writable, or would be lost with its container. Saving
+// is too late to find that out, because tnode join has then spent its token.
+func checkConfigDir(dir string) error {
+	if err := mounts.CheckVolume(dir); err != nil {
+		return err
+	}
+	if err := unix.Access(dir, unix.W_OK); errors.Is(err, unix.EROFS) || errors.Is(err, unix.EACCES) {
+		return fmt.Errorf("write to directory %s: %w: run this command as root; in a container, also mount it without :ro", dir, err)
+	}
+	return nil // save creates a missing directory
 }
 
 func exists(path string) bool {
@@ -149,6 +167,9 @@ func (d *draft) save() (changed bool, err error) {
 			err = replaceFile(path, string(text))
 		} else if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil {
 			err = checkfile.Replace(path, text) // mode 0600
+		}
+		if err == nil && filepath.Dir(path) == filepath.Dir(d.path) { // the service does not read the file of --ca-key
+			err = owner.GiveKey(d.config.DataDir, path)
 		}
 		if err != nil {
 			return false, err
@@ -234,7 +255,7 @@ func localStatus(ctx context.Context, config conf.Config) (*client.Status, error
 	return local.Status(ctx, config.EndPoint())
 }
 
-// replaceFile rewrites a file atomically. It keeps the owner and the mode.
+// replaceFile rewrites a file atomically. It keeps the owner and the mode. A new file belongs to the owner of its directory.
 func replaceFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -245,11 +266,14 @@ func replaceFile(path, text string) error {
 	}
 	defer os.Remove(f.Name())
 
+	if err := owner.Give(filepath.Dir(path), f.Name()); err != nil {
+		return err
+	}
 	mode := fs.FileMode(0o644)
 	if info, err := os.Stat(path); err == nil {
 		mode = info.Mode().Perm()
-		if owner, ok := info.Sys().(*syscall.Stat_t); ok {
-			if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
+		if old, ok := info.Sys().(*syscall.Stat_t); ok {
+			if err := f.Chown(int(old.Uid), int(old.Gid)); err != nil {
 				return err
 			}
 		}

@@ -65,21 +65,21 @@ func CheckVolume(dir string) error {
 	}
 	const action = "mount a disk or a volume there, or set " + AllowVolatileEnv + "=1 if the data is disposable"
 	if s := StorageOf(dir); s > Overlay {
-		return fmt.Errorf("data directory %s is %v: %s", dir, s, action)
+		return fmt.Errorf("directory %s is %v: %s", dir, s, action)
 	}
 	mountinfo, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
-		return fmt.Errorf("check that data directory %s is on a volume: %w: mount /proc", dir, err)
+		return fmt.Errorf("check that directory %s is on a volume: %w: mount /proc", dir, err)
 	}
 	path, err := filepath.Abs(dir)
 	if err != nil {
-		return fmt.Errorf("check that data directory %s is on a volume: %w", dir, err)
+		return fmt.Errorf("check that directory %s is on a volume: %w", dir, err)
 	}
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
 	}
 	if onRootMount(path, string(mountinfo)) {
-		return fmt.Errorf("data directory %s is not on a volume, which %s requires: %s", dir, RequireVolumeEnv, action)
+		return fmt.Errorf("directory %s is not on a volume, which %s requires: %s", dir, RequireVolumeEnv, action)
 	}
 	return nil
 }

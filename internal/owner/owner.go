@@ -1,7 +1,8 @@
 // Package owner drops root privileges to those of the owner of a data directory, so that the files
 // that the process creates are usable by the service, which runs as that user.
 //
-// It changes no files, and has no effect on a process that does not run as root.
+// A file that only root can create is given to that user instead. The package has no effect on a
+// process that does not run as root.
 package owner
 
 import (
@@ -10,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"os/user"
+	"path/filepath"
 	"strconv"
 	"syscall"
 )
@@ -50,6 +52,29 @@ func Do(dir string, run func() error) error {
 		return fmt.Errorf("switch to the owner of %s: %w", dir, err)
 	}
 	return errors.Join(run(), syscall.Seteuid(0))
+}
+
+// Give passes the file path from root to the owner of dir. It does nothing unless root owns the file, and
+// another user owns dir.
+func Give(dir, path string) error {
+	stat, err := otherOwner(dir)
+	if stat == nil {
+		return err
+	}
+	if other, err := otherOwner(path); other != nil || err != nil { // the file may be on a read-only mount
+		return err
+	}
+	return os.Lchown(path, int(stat.Uid), int(stat.Gid))
+}
+
+// GiveKey is like Give for a key file that the service in dataDir reads. The file remains root's if it is in
+// /etc/PROGRAM and the unit of that program is installed, because systemd then passes it on as a credential.
+func GiveKey(dataDir, path string) error {
+	parent, program := filepath.Split(filepath.Dir(path))
+	if _, err := os.Stat("/usr/lib/systemd/system/" + program + "d.service"); err == nil && parent == "/etc/" {
+		return nil
+	}
+	return Give(dataDir, path)
 }
 
 // otherOwner returns the status of dir if this process runs as root and another user owns dir, or else nil.

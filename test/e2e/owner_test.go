@@ -3,6 +3,7 @@ package e2e
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestRootPreservesFileOwner runs a host, an arbitrator and a tool as root in directories of the
@@ -91,4 +93,48 @@ func TestRootPreservesFileOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	host.ExpectStartFailure("a directory of logs that belongs to root", "permission denied", "now running as user 54321")
+}
+
+// TestServiceReadsKeysThatRootCreates starts both programs without root, as their images do, after root has
+// created their keys.
+func TestServiceReadsKeysThatRootCreates(t *testing.T) {
+	t.Parallel()
+	if os.Getuid() != 0 {
+		prereq.Missing(t, "requires root")
+	}
+	const service = "54321" // no account has this UID
+	sh := func(script string, args ...string) {
+		t.Helper()
+		if out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	// The service user may not be able to reach the built program, so it runs a copy.
+	runAsService := func(p *process) {
+		t.Helper()
+		sh(`cd "$1"; chmod 755 .. .; install -d -o $3 -g $3 data log; mkdir bin; install "$2" copy
+			printf '#!/bin/sh\nexec setpriv --reuid %s --regid %s --clear-groups "%s" "$@"\n' $3 $3 "$1/copy" >bin/$4; chmod 755 bin/$4`,
+			p.Dir, programs.Path(p.Name), service, p.Name)
+		p.BinDir = filepath.Join(p.Dir, "bin")
+	}
+
+	arb := newArbitrator(t)
+	runAsService(arb)
+	key := filepath.Join(arb.Dir, "enrol.key")
+	if code, out := programs.Run(t, "", "tarbitrator", "key", "--data-dir", filepath.Join(arb.Dir, "data"), key); code != 0 {
+		t.Fatalf("tarbitrator key: code %d, %s", code, out)
+	}
+	arb.Args = append(arb.Args, "--enrol-key", key)
+	arb.Start()
+
+	host := newHost(t, "", arb.Peer)
+	runAsService(host)
+	sh(`chmod 644 "$1"`, host.Conf)
+	text, err := os.ReadFile(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustRun(t, string(text), "init", "-c", host.Conf, "--tls", "--enrol-key", "-")
+	host.Start()
+	host.AwaitLog("serving certificates")
 }
