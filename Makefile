@@ -242,7 +242,7 @@ release: ## all packages, tarballs and images, with checksums, in bin/release; r
 # These are the packages of this module that the arbitrator links.
 ARBITRATOR = $$($(GO) list -deps -f '{{if and .Module .Module.Main}}{{.ImportPath}}{{end}}' ./cmd/tarbitrator)
 
-test-release: ## the files in bin/release, failovers with the ARM and MIPS arbitrators, and the decoders and formats on ARM (root, qemu-user-static)
+test-release: ## the files in bin/release, failovers with the ARM and MIPS arbitrators, and the decoders and formats on ARM (root, Podman, qemu-user-static)
 	CI=1 $(GOTEST) -count=1 ./test/packages -rig -release -run 'TestArtifact|TestImage|TestEmulated'
 	GOARCH=arm GOARM=6 $(GOTEST) -exec qemu-arm-static -run '^Fuzz|Format$$|Golden$$' $(ARBITRATOR)
 	GOARCH=arm64 $(GOTEST) -exec qemu-aarch64-static -run '^Fuzz|Format$$|Golden$$' ./vnode/...

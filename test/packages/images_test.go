@@ -1,217 +1,205 @@
 package packages
 
 import (
-	"context"
-	"encoding/json"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
-// A container is an unpacked image. Its commands run in a chroot and in the network namespace of a
-// machine, with the user and the environment that the image specifies.
-type container struct {
-	b       *machines
-	machine string
-	root    string
-	dataDir string // below root
-	process struct {
-		User      struct{ UID, GID int }
-		Args, Env []string
-	}
-	main *exec.Cmd // nil if it is not running
-	log  string    // the file with its standard error
-}
-
-// newContainer unpacks the image of a machine, and adds the files that examples/compose provides, except the volume.
-func (b *machines) newContainer(machine string) *container {
-	t := b.t
-	c := &container{b: b, machine: machine, root: unpack(t, artifact(t, program(machine)+"-*-image-"+runtime.GOARCH+".tar"))}
-	c.dataDir = filepath.Join(c.root, "var/lib", program(machine))
-	config := struct{ Process any }{&c.process}
-	if err := json.Unmarshal(read(t, filepath.Join(c.root, "../config.json")), &config); err != nil {
-		t.Fatal(err)
-	}
-	if c.process.User.UID == 0 {
-		t.Fatalf("the image of %s runs as root", program(machine))
-	}
-	shLocal(t, "cd "+c.root+"; chmod 755 .; mkdir -p etc/tnode proc")
-	for _, name := range rig.AllMachines {
-		shLocal(t, fmt.Sprintf("echo %s %s >>%s/etc/hosts", b.Address(name), name, c.root))
-	}
-	if machine != rig.Arbitrator {
-		shLocal(t, fmt.Sprintf("install -m 644 examples/compose/%s.cfg %s/etc/tnode/tnode.cfg", machine, c.root))
-		shLocal(t, "echo timezone Asia/Kolkata >>"+c.root+"/etc/tnode/tnode.cfg") // the image has no zone files
-	}
-	shLocal(t, "mount -t proc proc "+c.root+"/proc")
-	t.Cleanup(func() {
-		c.kill()
-		b.runLocal("umount", c.root+"/proc")
-	})
-	return c
-}
-
-// command returns a command like that of "docker exec".
-func (c *container) command(args ...string) *exec.Cmd {
-	chroot, err := exec.LookPath("chroot")
-	if err != nil {
-		c.b.t.Fatal(err)
-	}
-	user := fmt.Sprintf("--userspec=%d:%d", c.process.User.UID, c.process.User.GID)
-	cmd := c.b.Command(c.machine, append([]string{chroot, user, c.root}, args...)...)
-	cmd.Env = c.process.Env
-	return cmd
-}
-
-// awaitExec repeats a command until its output matches pattern.
-func (c *container) awaitExec(pattern, input string, args ...string) {
-	c.b.t.Helper()
-	c.b.wait(fmt.Sprintf("%q to print %s", args, pattern), func() bool {
-		cmd := c.command(args...)
-		cmd.Stdin = strings.NewReader(input)
-		out, _ := cmd.CombinedOutput() // it may fail while the host starts
-		return regexp.MustCompile(pattern).Match(out)
-	})
-}
-
-func (c *container) expectRefusal(reason string) {
-	c.b.t.Helper()
-	var out strings.Builder
-	cmd := c.command(c.process.Args...)
-	cmd.Stderr = &out
-	if err := cmd.Start(); err != nil {
-		c.b.t.Fatal(err)
-	}
-	defer time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }).Stop() // cmd.Wait reports the signal
-	err := cmd.Wait()
-	if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(out.String(), reason) {
-		c.b.t.Errorf("%s: %v, want exit code 1 and %q:\n%s", c.machine, err, reason, &out)
-	}
-}
-
-func (c *container) start() {
-	c.main = c.command(c.process.Args...)
-	c.log = filepath.Join(c.b.t.TempDir(), "log")
-	log, err := os.Create(c.log)
-	if err != nil {
-		c.b.t.Fatal(err)
-	}
-	c.b.t.Cleanup(func() { log.Close() })
-	c.main.Stderr = io.MultiWriter(c.b.t.Output(), log)
-	if err := c.main.Start(); err != nil {
-		c.b.t.Fatal(err)
-	}
-}
-
-func (c *container) kill() {
-	if c.main != nil {
-		_ = c.main.Process.Kill() // it may have ended
-		_ = c.main.Wait()         // reports the signal
-		c.main = nil
-	}
-}
-
-// TestImages checks that the native images start only with a volume, and runs the trial cluster of
-// docs/guides/operate/packages.md#run-in-containers without a container engine.
-func TestImages(t *testing.T) {
-	b := newMachines(t, rig.Bin())
-	containers := map[string]*container{}
-	for _, name := range rig.AllMachines {
-		c := b.newContainer(name)
-		containers[name] = c
-		c.expectRefusal("mount a disk or a volume")
-		shLocal(t, "mount -t tmpfs memory "+c.dataDir)
-		c.expectRefusal("in memory")
-		shLocal(t, "umount "+c.dataDir)
-
-		// Like a new named volume, this mount has the owner and the mode of the image's directory.
-		shLocal(t, "mount --bind "+c.dataDir+" "+c.dataDir)
-		t.Cleanup(func() { b.runLocal("umount", "--lazy", c.dataDir) })
-		c.start()
-	}
-	first := containers[rig.A]
-	var admit string
-	b.wait("the second host to log its statement", func() bool {
-		log, _ := os.ReadFile(containers[rig.B].log) // start has created it
-		admit = regexp.MustCompile(`CREATE DNODE '.*?' PROOF '.*?'`).FindString(string(log))
-		return admit != ""
-	})
-	first.awaitExec("Query OK", "", "tnode", "sql", "-s", admit)
-	if out, err := first.command("tnode", "sql", "-u", "root", "-s", "SHOW USERS").CombinedOutput(); err == nil {
+// TestImagesFollowGuide sets up three machines as the guide to containers does, and adds an enrolment key.
+// It then kills each container, and so also the master, and replaces it with a new one.
+func TestImagesFollowGuide(t *testing.T) {
+	e := bootEngines(t, rig.AllMachines...)
+	steps := e.guide("run-in-containers")
+	arbitrator, create, first, second := steps[0].lines, steps[1].lines, steps[2].lines, steps[3].lines
+	e.on(rig.Arbitrator, arbitrator...)
+	e.on(rig.A, create...)
+	e.on(rig.B, create...)
+	e.on(rig.A, first[:2]...)
+	e.awaitOutput(rig.A, "docker exec tnode tnode sql -s 'SHOW DNODES'", "ready") // a reader types more slowly
+	if out, err := e.try(rig.A, "docker exec tnode tnode sql -u root -s 'SHOW USERS'"); err == nil {
 		t.Errorf("the default password was accepted:\n%s", out)
 	}
-	first.awaitExec("changed on all hosts", rig.Password+"\n", "tnode", "password")
-	b.checkFailovers(func(name string) { containers[name].kill() }, func(name string) { containers[name].start() })
-	containers[rig.Arbitrator].awaitExec("a:6030", "", "tarbitrator", "status")
-	first.awaitExec("Asia/Kolkata", "", "tnode", "sql", "-s", "SELECT TIMEZONE()")
-}
+	e.on(rig.A, first[2:]...)
+	e.on(rig.B, second...)
 
-// TestEmulatedArbitrators runs each 32-bit arbitrator under qemu, for a pair of native hosts.
-func TestEmulatedArbitrators(t *testing.T) {
-	t.Parallel()
-	emulators := map[string]string{"arm": "qemu-arm-static -cpu arm1176"}
-	if *release { // only a release is built for MIPS
-		emulators["mipsle"] = "qemu-mipsel-static -cpu 24Kc"
-	}
-	for arch, emulator := range emulators {
-		t.Run(arch, func(t *testing.T) {
-			bin := unpack(t, artifact(t, "*-linux-"+runtime.GOARCH+".tar.gz"))
-			foreign := unpack(t, artifact(t, "*-linux-"+arch+".tar.gz"))
-			wrapper := fmt.Sprintf("#!/bin/sh\nexec %s %s/tarbitrator \"$@\"\n", emulator, foreign)
-			if err := os.WriteFile(filepath.Join(bin, "tarbitrator"), []byte(wrapper), 0o755); err != nil {
-				t.Fatal(err)
-			}
-			if version := shLocal(t, bin+"/tarbitrator version"); !strings.Contains(version, "linux/"+arch) {
-				t.Fatalf("the arbitrator is %s, want one for %s", version, arch)
-			}
-			b := newMachines(t, bin)
-			must := func(err error) {
-				if err != nil {
-					t.Fatal(err)
-				}
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			must(b.Up(ctx))
-			b.checkFailovers(func(name string) { must(b.Kill(name)) }, func(name string) { must(b.Start(name)) })
-		})
-	}
-}
+	e.sh(rig.A, docs.Command(t, "guides/operate/packages.md#run-in-containers", "docker cp"))
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(e.sh(rig.A, "cat ca.crt")))
+	clients := e.clients(&tls.Config{RootCAs: roots})
+	e.awaitHealthy(clients)
 
-// checkFailovers kills and restarts each machine of a new cluster in turn, and writes while it is
-// down. The last failover depends on the votes that the arbitrator has read back from its disk.
-func (b *machines) checkFailovers(kill, start func(name string)) {
-	clients := b.clients(nil)
-	run := func(statement string) {
-		if _, err := clients.Query(b.t.Context(), statement); err != nil {
-			b.t.Fatalf("%s: %v", statement, err)
+	key := e.sh(rig.Arbitrator, "docker exec tarbitrator tarbitrator key")
+	store := regexp.MustCompile(`(echo '\S+' \|) (tnode settings .*)`).FindStringSubmatch(key)
+	if store == nil || !strings.Contains(key, "now requires it") {
+		t.Fatalf("tarbitrator key printed:\n%s", key)
+	}
+	e.on(rig.A, store[1]+" docker exec -i tnode "+store[2])
+
+	kill := func(name string) { e.sh(name, "docker kill "+program(name)+"; docker rm -f "+program(name)) }
+	start := func(name string) {
+		if name == rig.Arbitrator {
+			e.on(name, arbitrator[1])
+		} else {
+			e.on(name, create[1], "docker start tnode")
 		}
 	}
-	b.awaitHealthy(clients)
-	run("CREATE DATABASE d REPLICA 2")
-	run("CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	began := time.Now().UnixMilli()
-	var written int64
-	for _, name := range []string{rig.A, rig.Arbitrator, rig.B} {
-		b.awaitHealthy(clients)
-		kill(name)
-		for range 20 {
-			written++
-			run(fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", began+written, written))
+	e.checkFailovers(clients, kill, start)
+	if again := e.sh(rig.Arbitrator, "docker exec tarbitrator tarbitrator key"); again != key {
+		t.Errorf("the new container has another key:\n%s", again)
+	}
+
+	// The hosts accept an arbitrator that has lost its votes only if it still has the key.
+	kill(rig.Arbitrator)
+	e.sh(rig.Arbitrator, "docker volume rm votes")
+	start(rig.Arbitrator)
+	e.awaitOutput(rig.Arbitrator, "docker exec tarbitrator tarbitrator status", "a.example.com:6030")
+	e.awaitHealthy(clients)
+
+	for _, name := range rig.AllMachines {
+		out, _ := e.try(name, "docker exec "+program(name)+" "+program(name)+" doctor") // a busy machine may cause warnings
+		if !strings.Contains(out, " ok ") || strings.Contains(out, " critical ") || strings.Contains(out, "init --tls") {
+			t.Errorf("doctor on %s finds a fault:\n%s", name, out)
 		}
-		start(name)
 	}
-	b.awaitHealthy(clients)
-	for _, name := range []string{rig.A, rig.B} {
-		b.wait("all rows on "+name, func() bool { return b.rows(clients, name) == uint64(written) })
+
+	// These commands write files in the container.
+	e.on(rig.A, `printf 'ts,n\n2026-01-01T00:00:00Z,1\n' | docker exec -i tnode tnode import -d d --table t -`)
+	if out := e.sh(rig.A, onTerminal("docker exec -it tnode tnode sql", "exit")); strings.Contains(out, "not saved") {
+		t.Errorf("tnode sql printed:\n%s", out)
 	}
+}
+
+// TestImagesUnderCompose runs the guide's trial cluster, kills its master, and replaces all containers.
+func TestImagesUnderCompose(t *testing.T) {
+	e := bootEngines(t, rig.A)
+	e.loadImages(rig.A)
+	lines := e.guide("try-a-cluster-on-one-machine")[0].lines
+	compose := func(command string) string { return lines[0] + "; " + command } // the first line sets a variable
+	awaitSQL := func(host, statement, want string) {
+		t.Helper()
+		e.awaitOutput(rig.A, compose(fmt.Sprintf("docker compose exec -T %s tnode sql --format csv -s %q 2>/dev/null", host, statement)), want)
+	}
+	awaitPair := func(host string) {
+		t.Helper()
+		e.awaitOutput(rig.A, compose("docker compose exec -T "+host+" tnode status --check 2>/dev/null | cut -c1-3"), "OK")
+	}
+
+	for _, line := range lines[1:] {
+		if strings.Contains(line, " exec ") {
+			awaitSQL("a", "SHOW DNODES", "ready") // a reader types more slowly
+		}
+		e.on(rig.A, compose(line))
+	}
+	awaitPair("b")
+	awaitSQL("a", "CREATE DATABASE IF NOT EXISTS d; CREATE TABLE IF NOT EXISTS d.t (ts TIMESTAMP, n INT); "+
+		"INSERT INTO d.t VALUES ('2027-01-01', 4000); SELECT SUM(n) FROM d.t", "4000")
+	awaitPair("a")
+
+	guide := "guides/operate/packages.md#try-a-cluster-on-one-machine"
+	e.on(rig.A, "docker kill now_a_1", compose(docs.Command(t, guide, "docker compose stop")))
+	awaitSQL("b", "INSERT INTO d.t VALUES ('2027-01-02', 321); SELECT SUM(n) FROM d.t", "4321")
+
+	e.on(rig.A, compose("docker compose down; docker compose up -d"))
+	awaitPair("a")
+	awaitSQL("a", "SELECT SUM(n) FROM d.t", "4321")
+	e.sh(rig.A, compose("docker cp now_a_1:/etc/tnode/ca.crt ."))
+	for _, console := range regexp.MustCompile(`https://[\w:/]+`).FindAllString(docs.Read(t, guide), -1) {
+		e.awaitOutput(rig.A, "curl -sS --cacert ca.crt "+console, "<title>")
+	}
+
+	e.on(rig.A, compose(docs.Command(t, guide, "docker compose down")))
+	if left := e.sh(rig.A, "docker ps -aq; docker volume ls -q"); left != "" {
+		t.Errorf("these containers and volumes remain:\n%s", left)
+	}
+}
+
+func (e *engines) loadImages(name string) {
+	e.sh(name, "for image in *.tar; do docker load -i $image; done")
+}
+
+// TestImagesNeedVolumes checks that no command keeps data or keys where a new container would lack them.
+func TestImagesNeedVolumes(t *testing.T) {
+	e := bootEngines(t, rig.A)
+	e.loadImages(rig.A)
+	run := func(options, program, arguments string) string {
+		return fmt.Sprintf("docker run --rm --network host %s %s:%s %s", options, program, e.tag, arguments)
+	}
+	const noVolume, config = "mount a disk or a volume", "-v config:/etc/tnode"
+
+	e.expectRefusal(rig.A, run("", "tnode", "init --tls a.example.com"), noVolume)
+	e.sh(rig.A, run(config, "tnode", "init --tls a.example.com"))
+	e.expectRefusal(rig.A, run(config+":ro", "tnode", "init --tls"), "without :ro")
+	e.expectRefusal(rig.A, run(config, "tnode", "join b.example.com "+strings.Repeat("b", 48)), noVolume)
+	e.expectRefusal(rig.A, run(config, "tnode", "salvage rows.bak"), noVolume)
+	e.expectRefusal(rig.A, run("-v votes:/var/lib/tarbitrator", "tarbitrator", "key"), noVolume)
+
+	for _, program := range []string{"tnode", "tarbitrator"} {
+		e.expectRefusal(rig.A, run(config, program, ""), noVolume)
+		e.expectRefusal(rig.A, run(config+" --tmpfs /var/lib/"+program, program, ""), "in memory")
+		if user := e.sh(rig.A, "docker inspect -f {{.Config.User}} "+program+":"+e.tag); user != "65532:65532\n" {
+			t.Errorf("the image of %s runs as %q", program, user)
+		}
+	}
+}
+
+func TestImagesRunDemo(t *testing.T) {
+	e := bootEngines(t, rig.A)
+	e.loadImages(rig.A)
+	e.sh(rig.A, "docker run -d --name demo --network none tnode:"+e.tag+" demo")
+	e.awaitOutput(rig.A, "docker inspect -f {{.State.Status}} demo", "exited")
+	if out := e.sh(rig.A, "docker logs demo"); !strings.Contains(out, "every acknowledged row is on both hosts") {
+		t.Errorf("tnode demo printed:\n%s", out)
+	}
+}
+
+// TestContainerUpgrade sets up containers of the previous release as the guide of 0.5.0 did, with a hand-written
+// configuration on a read-only mount. It replaces each with one of this tree, and then enables TLS.
+func TestContainerUpgrade(t *testing.T) {
+	e := bootEngines(t, rig.AllMachines...)
+	start := func(name, tag string) {
+		options := "--network host -v /var/lib/config:/etc/tnode:ro -v rows:/var/lib/tnode"
+		if name == rig.Arbitrator { // a NAS often runs containers as one of its own users
+			options = "--user 1026 -p 6042:6042 -v /var/lib/votes:/var/lib/tarbitrator"
+		}
+		e.sh(name, fmt.Sprintf("docker run -d --name %s %s %[1]s:%[3]s", program(name), options, tag))
+	}
+	remove := func(name string) { e.sh(name, "docker stop -t 30 "+program(name)+"; docker rm "+program(name)) }
+
+	for _, name := range rig.AllMachines {
+		previous, err := filepath.Glob(e.artifact("packages/previous/" + imageFile(program(name), "*")))
+		if err != nil || len(previous) != 1 {
+			t.Fatalf("images of the previous release (make test-packages makes them): %q, %v", previous, err)
+		}
+		e.runLocal("cp", previous[0], filepath.Join(e.dir, name, "root/now/previous.tar"))
+		e.loadImages(name)
+
+		// The image has no zone files.
+		e.sh(name, `install -d -o 1026 /var/lib/votes; mkdir /var/lib/config
+			printf '%s\n' 'fqdn `+name+`.example.com' 'firstEp a.example.com' 'secondEp b.example.com' 'arbitrator w.example.com' \
+				'replica 2' 'defaultPassword 0' 'timezone Asia/Kolkata' >/var/lib/config/tnode.cfg`)
+		start(name, imageTag(previous[0]))
+	}
+	e.awaitOutput(rig.B, "docker logs tnode", "PROOF")
+	admit := regexp.MustCompile(`CREATE DNODE '.*?' PROOF '.*?'`).FindString(e.sh(rig.B, "docker logs tnode"))
+	e.awaitOutput(rig.A, fmt.Sprintf("docker exec tnode tnode sql -s %q", admit), "Query OK")
+	e.awaitOutput(rig.A, "echo "+rig.Password+" | docker exec -i tnode tnode password", "changed on all hosts")
+
+	e.checkFailovers(e.clients(nil), remove, func(name string) { start(name, e.tag) })
+	e.awaitOutput(rig.A, "docker exec tnode tnode sql -s 'SELECT TIMEZONE()'", "Asia/Kolkata")
+
+	// The directory is root's, so only root can follow the advice of tnode doctor. The service must be able to read the new key.
+	const enableTLS = "docker run --rm --network host -v /var/lib/config:/etc/tnode -v rows:/var/lib/tnode %s tnode:%s init --tls"
+	e.expectRefusal(rig.A, "docker exec tnode tnode init --tls", "without :ro")
+	e.expectRefusal(rig.A, fmt.Sprintf(enableTLS, "", e.tag), "as root")
+	e.sh(rig.A, fmt.Sprintf(enableTLS, "--user 0", e.tag))
+	e.sh(rig.A, "docker restart tnode")
+	e.awaitOutput(rig.A, "curl -sS --cacert /var/lib/config/ca.crt https://a.example.com:6041/", "<title>")
 }

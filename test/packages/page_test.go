@@ -40,7 +40,7 @@ func (b *machines) page(name string) (blocks []block) {
 
 // examples matches the placeholder values that a reader copies from a program's earlier output.
 var examples = []*regexp.Regexp{
-	regexp.MustCompile(`tnode join \S+ (TOKEN|[a-z2-7]{48})`),
+	regexp.MustCompile(` join \S+ (TOKEN|[a-z2-7]{48})`),
 	regexp.MustCompile(`echo '[^']+' \| tnode settings arbitratorKey`),
 }
 
@@ -50,7 +50,7 @@ func (b *machines) follow(blocks ...block) {
 	for _, k := range blocks {
 		for _, line := range k.lines {
 			line = strings.TrimSpace(line)
-			if line == "tnode password" || strings.Contains(line, "alerts add") {
+			if strings.HasSuffix(line, "tnode password") || strings.Contains(line, "alerts add") {
 				line = onTerminal(line, rig.Password, rig.Password)
 			}
 			for _, example := range examples {

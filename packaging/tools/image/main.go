@@ -4,9 +4,9 @@
 //
 //	image PROGRAM VERSION ARCH OUTPUT
 //
-// PROGRAM is the path of tnode or tarbitrator, next to its notices and its SBOM. OUTPUT gets the
-// format of "docker save", which Podman and old versions of Docker can load too. All timestamps
-// are SOURCE_DATE_EPOCH.
+// PROGRAM is the path of tnode or tarbitrator, next to its notices and its SBOM. The image of tnode
+// also takes tarbitrator from that directory. OUTPUT gets the format of "docker save", which Podman
+// and old versions of Docker can load too. All timestamps are SOURCE_DATE_EPOCH.
 package main
 
 import (
@@ -39,20 +39,37 @@ const user = 65532
 // embeds them. Neither declares a volume: an anonymous one would pass the check at startup, and
 // be lost with its container.
 type spec struct {
+	programs []string
 	args     []string
 	ports    map[string]struct{}
-	writable []string // directories that belong to user
+	dirs     map[string]file // by path; a new named volume copies the owner and the mode
+	home     string          // also the working directory
 }
+
+var (
+	privateDir = file{mode: 0o700, owner: user}
+	// configDir is readable by all, because a container that runs as another user still looks for its files there.
+	configDir = file{mode: 0o755, owner: user}
+)
 
 var specs = map[string]spec{
 	"tarbitrator": {
+		programs: []string{"tarbitrator"},
 		ports:    map[string]struct{}{"6042/tcp": {}},
-		writable: []string{"var/lib/tarbitrator"},
+		dirs:     map[string]file{"etc/tarbitrator/": configDir, "var/lib/tarbitrator/": privateDir},
+		home:     "/",
 	},
 	"tnode": {
+		programs: []string{"tnode", "tarbitrator"}, // tnode demo starts both
 		args:     []string{"start"},
 		ports:    map[string]struct{}{"6030/tcp": {}, "6031/tcp": {}, "6031/udp": {}, "6041/tcp": {}},
-		writable: []string{"var/lib/tnode", "var/log/tnode"},
+		dirs: map[string]file{
+			"etc/tnode/":     configDir,
+			"var/lib/tnode/": privateDir,
+			"var/log/tnode/": privateDir,
+			"tmp/":           {mode: 0o1777},
+		},
+		home: "/tmp", // for the shell's history, and the checkpoints of import and migrate
 	},
 }
 
@@ -91,7 +108,8 @@ func write(binary, version, arch, output string) error {
 			User:         fmt.Sprintf("%d:%d", user, user),
 			Entrypoint:   []string{"/usr/bin/" + program},
 			Cmd:          specs[program].args,
-			Env:          []string{"PATH=/usr/bin", "REQUIRE_VOLUME=1"}, // see internal/mounts
+			Env:          []string{"PATH=/usr/bin", "HOME=" + specs[program].home, "REQUIRE_VOLUME=1"}, // see internal/mounts
+			WorkingDir:   specs[program].home,
 			ExposedPorts: specs[program].ports,
 			Labels:       map[string]string{"org.opencontainers.image.title": program, "org.opencontainers.image.version": version},
 		},
@@ -119,9 +137,27 @@ type file struct {
 
 // contents returns the files of a program's image by path. The path of a directory ends with a slash.
 func contents(binary string) (map[string]file, error) {
+	spec := specs[path.Base(binary)]
+	files := maps.Clone(spec.dirs)
+	for _, program := range spec.programs {
+		if err := addProgram(files, path.Join(path.Dir(binary), program)); err != nil {
+			return nil, err
+		}
+	}
+	files["etc/ssl/certs/ca-certificates.crt"] = file{data: certificates(), mode: 0o644}
+
+	for _, child := range slices.Collect(maps.Keys(files)) {
+		for dir := path.Dir(path.Clean(child)); dir != "."; dir = path.Dir(dir) {
+			files[dir+"/"] = file{mode: 0o755}
+		}
+	}
+	return files, nil
+}
+
+// addProgram adds a program to files, with its licence, its notices and its SBOM.
+func addProgram(files map[string]file, binary string) error {
 	program := path.Base(binary)
 	share := "usr/share/" + program + "/"
-	files := map[string]file{}
 	for to, from := range map[string]string{
 		"usr/bin/" + program:             binary,
 		share + "LICENSE":                "LICENSE",
@@ -130,7 +166,7 @@ func contents(binary string) (map[string]file, error) {
 	} {
 		data, err := os.ReadFile(from)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		f := file{data: data, mode: 0o644}
 		if from == binary {
@@ -138,16 +174,7 @@ func contents(binary string) (map[string]file, error) {
 		}
 		files[to] = f
 	}
-	files["etc/ssl/certs/ca-certificates.crt"] = file{data: certificates(), mode: 0o644}
-	for _, dir := range specs[program].writable {
-		files[dir+"/"] = file{mode: 0o700, owner: user}
-	}
-	for _, child := range slices.Collect(maps.Keys(files)) {
-		for dir := path.Dir(path.Clean(child)); dir != "."; dir = path.Dir(dir) {
-			files[dir+"/"] = file{mode: 0o755}
-		}
-	}
-	return files, nil
+	return nil
 }
 
 // certificatesNotice precedes the certificates. PEM decoders ignore it.
