@@ -179,7 +179,7 @@ func TestContainerUpgrade(t *testing.T) {
 			t.Fatalf("images of the previous release (make test-packages makes them): %q, %v", previous, err)
 		}
 		e.runLocal("cp", previous[0], filepath.Join(e.dir, name, "root/now/previous.tar"))
-		e.loadImages(name)
+		e.sh(name, "docker load -i previous.tar; docker load -i "+imageFile(program(name), e.tag))
 
 		// The image has no zone files.
 		e.sh(name, `install -d -o 1026 /var/lib/votes; mkdir /var/lib/config

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // machines is the three machines of a cluster. Each is a container that runs its own systemd. Their
@@ -216,7 +217,7 @@ func alive(pid int) bool {
 
 // try runs a shell command on a machine as root.
 func (b *machines) try(name, line string) (string, error) {
-	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(b.t.Context(), wait.Limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.initPID[name]), "-a", "bash", "-o", "pipefail", "-ec", "cd /root/"+b.version+"; "+line)
 	cmd.Env = []string{"PATH=/root/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive", allowVolatile}
