@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/backups"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -66,6 +67,11 @@ func takeBackup(c *cli.Context) error {
 	}
 	if err != nil {
 		return usage(c, err, false)
+	}
+	if to != "-" {
+		if err := mounts.CheckVolume(to); err != nil { // a backup must outlive its container
+			return err
+		}
 	}
 
 	cluster, err := dial(c)

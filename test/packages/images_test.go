@@ -138,6 +138,7 @@ func TestImagesNeedVolumes(t *testing.T) {
 	e.sh(rig.A, run(config, "tnode", "init --tls a.example.com"))
 	e.expectRefusal(rig.A, run(config+":ro", "tnode", "init --tls"), "without :ro")
 	e.expectRefusal(rig.A, run(config, "tnode", "join b.example.com "+strings.Repeat("b", 48)), noVolume)
+	e.expectRefusal(rig.A, run(config, "tnode", "backup tonight"), noVolume)
 	e.expectRefusal(rig.A, run(config, "tnode", "salvage rows.bak"), noVolume)
 	e.expectRefusal(rig.A, run("-v votes:/var/lib/tarbitrator", "tarbitrator", "key"), noVolume)
 
