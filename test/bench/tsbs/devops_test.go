@@ -20,6 +20,7 @@ type query struct {
 	ordered bool           // the SQL result must have the order of want
 
 	influxQL string // path and parameters; if set, it replaces the other languages
+	questSQL string // the statement for QuestDB, with the columns of want
 
 	promQL string // path and parameters for VictoriaMetrics; empty if it has no such query
 	// promRow converts the values that VictoriaMetrics returns for a time and host to a row of want.
@@ -72,11 +73,12 @@ func devopsQueries(d *dataset) []queryType {
 
 func (s selection) maximums() query {
 	return query{
-		sql:     fmt.Sprintf("SELECT _wstart AS ts, %s %s INTERVAL(%s)", s.fieldList("max(%s)", ", "), s.fromWhere(), s.interval()),
-		want:    func() [][]any { return s.windows(s.hosts, slices.Max) },
-		ordered: true,
-		promQL:  s.rangeQuery("max", "__name__"),
-		promRow: func(end int, _ string, v map[string]float64) []any { return s.appendFields(v, float64(end-s.window)) },
+		sql:      fmt.Sprintf("SELECT _wstart AS ts, %s %s INTERVAL(%s)", s.fieldList("max(%s)", ", "), s.fromWhere(), s.interval()),
+		want:     func() [][]any { return s.windows(s.hosts, slices.Max) },
+		ordered:  true,
+		questSQL: fmt.Sprintf("SELECT timestamp, %s %s SAMPLE BY %s", s.fieldList("max(%s)", ", "), s.questDBFromWhere(), s.interval()),
+		promQL:   s.rangeQuery("max", "__name__"),
+		promRow:  func(end int, _ string, v map[string]float64) []any { return s.appendFields(v, float64(end-s.window)) },
 	}
 }
 
@@ -84,7 +86,8 @@ func (s selection) maximums() query {
 func (s selection) firstWindows() query {
 	first := s
 	s.from, first.from, first.to = 0, epoch, epoch+5*s.window
-	return query{sql: s.maximums().sql + " LIMIT 5", want: first.maximums().want, ordered: true}
+	unlimited := s.maximums()
+	return query{sql: unlimited.sql + " LIMIT 5", questSQL: unlimited.questSQL + " LIMIT 5", want: first.maximums().want, ordered: true}
 }
 
 func (s selection) hostAverages() query {
@@ -101,7 +104,9 @@ func (s selection) hostAverages() query {
 			return rows
 		},
 		ordered: true,
-		promQL:  s.rangeQuery("avg", "__name__, hostname"),
+		questSQL: fmt.Sprintf("SELECT timestamp, hostname, %s %s SAMPLE BY %s",
+			s.fieldList("avg(%s)", ", "), s.questDBFromWhere(), s.interval()),
+		promQL: s.rangeQuery("avg", "__name__, hostname"),
 		promRow: func(end int, host string, v map[string]float64) []any {
 			return s.appendFields(v, float64(end-s.window), host)
 		},
@@ -110,7 +115,8 @@ func (s selection) hostAverages() query {
 
 func (s selection) highCPU() query {
 	return query{
-		sql: fmt.Sprintf("SELECT ts, %s %s AND usage_user > 90.0", s.fieldList("%s", ", "), s.fromWhere()),
+		sql:      fmt.Sprintf("SELECT ts, %s %s AND usage_user > 90.0", s.fieldList("%s", ", "), s.fromWhere()),
+		questSQL: fmt.Sprintf("SELECT timestamp, %s %s AND usage_user > 90", s.fieldList("%s", ", "), s.questDBFromWhere()),
 		want: func() (rows [][]any) {
 			for _, h := range s.hosts {
 				for p := s.pointAt(s.from); p < s.pointAt(s.to); p++ {
@@ -127,7 +133,8 @@ func (s selection) highCPU() query {
 func (s selection) lastPoint() query {
 	text := fmt.Sprintf("max(last_over_time({%s}[1h])) by (__name__, hostname)", s.series())
 	return query{
-		sql: "SELECT last_row(*), tbname FROM cpu GROUP BY tbname",
+		sql:      "SELECT last_row(*), tbname FROM cpu GROUP BY tbname",
+		questSQL: fmt.Sprintf("SELECT timestamp, %s, hostname FROM cpu LATEST ON timestamp PARTITION BY hostname", s.fieldList("%s", ", ")),
 		want: func() (rows [][]any) {
 			for _, h := range s.hosts {
 				rows = append(rows, append(s.row(h, s.points-1, s.fieldCount), s.table(h)))

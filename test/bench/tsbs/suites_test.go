@@ -27,10 +27,14 @@ const (
 
 func measureDevops(t *testing.T, r *report, sizes []int) {
 	d, systems := cpuData(sizes[0], sizes[1]*pointsPerHour, 10), startSystems(t, defaultVgroups)
+	onJVM := startQuestDB(t)
+	systems = append(systems, onJVM...)
 	for _, s := range systems {
 		r.add("load, rows/s", s, s.load(d))
 		s.settle()
 	}
+
+	warmUp(onJVM, devopsQueries(d))
 	measureQueries(t, r, systems, devopsQueries(d)...)
 	for _, s := range systems {
 		r.addMemory("after the queries", s)

@@ -211,6 +211,9 @@ func (s *system) settle() {
 		_, err := s.fetch("/internal/force_flush")
 		s.must(err)
 	}
+	if s.name == questDBName {
+		s.awaitWALApplied()
+	}
 	for range 20 {
 		if s.cpuPercent(time.Second/2) < 8 {
 			return
@@ -275,12 +278,20 @@ func (s *system) checkCount(table string, rows int) {
 	}
 }
 
-func (s *system) supports(q query) bool { return s.sql != nil || q.promQL != "" }
+func (s *system) supports(q query) bool {
+	if s.name == questDBName {
+		return q.questSQL != ""
+	}
+	return s.sql != nil || q.promQL != ""
+}
 
 // send runs a query without decoding its result.
 func (s *system) send(c *conn, q query) (ms float64, err error) {
 	if q.influxQL != "" {
 		return c.post(q.influxQL, nil)
+	}
+	if s.name == questDBName {
+		return c.post(questDBPath(q.questSQL), nil)
 	}
 	if s.sql == nil {
 		return c.post(q.promQL, nil)
@@ -308,6 +319,9 @@ func (s *system) check(q query, want [][]any) error {
 func (s *system) result(q query) ([][]any, error) {
 	if s.sql != nil {
 		return resultset.Query(s.t.Context(), s.sql, q.sql)
+	}
+	if s.name == questDBName {
+		return s.questDBRows(q.questSQL)
 	}
 	body, err := s.fetch(q.promQL)
 	if err != nil {

@@ -19,6 +19,7 @@ var (
 	victoria  = flag.String("victoria", "victoria-metrics", "the VictoriaMetrics binary; empty leaves it out")
 	baseline  = flag.String("baseline", "", "a directory with another build of tnode, to measure in place of the peers")
 	influx    = flag.String("influx", "", "the influxd binary of InfluxDB 1, for the suite lines")
+	questDB   = flag.String("questdb", "", "the absolute path of the jar of QuestDB, for the suite devops")
 	only      = flag.String("only", "", "measure only the queries that match this regular expression")
 	budget    = flag.Duration("budget", time.Second, "time for each type of query; each runs between 3 and 101 times")
 	hold      = flag.Duration("hold", 0, "keep the servers running this long after each suite")
