@@ -85,7 +85,7 @@ stress: ## repeat a test while two busy loops load each core: PKG= RUN= COUNT=20
 # The dot hides the installed files from the go command and from test/lint.
 clients life install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
-clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, rclone, mosquitto or micromamba)
+clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, Chromium, InfluxDB 1, rclone, mosquitto or micromamba)
 	$(GOTEST) -count=1 -timeout 30m -parallel 4 -skip TestSiteLife ./test/clients
 
 install-clients:

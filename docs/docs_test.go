@@ -8,8 +8,7 @@ import (
 )
 
 // Each line of questions.txt is a question in an operator's words, and the pages that answer it. The
-// threshold leaves room for edits of the manual. If a question fails, add its words to a symptom on
-// the troubleshooting page.
+// threshold leaves room for edits of the manual.
 func TestFirstHitAnswersOperators(t *testing.T) {
 	content, err := os.ReadFile("testdata/questions.txt")
 	if err != nil {
@@ -32,6 +31,29 @@ func TestFirstHitAnswersOperators(t *testing.T) {
 	t.Logf("%d of %d first hits answer the question", answered, asked)
 	if answered*10 < asked*9 {
 		t.Error("want at least nine tenths")
+	}
+}
+
+// Each line of errors.txt has a client and its mistake, the section that explains it, and what the client printed.
+// TestErrorsOfClients in test/clients makes these mistakes with the real programs.
+func TestFirstHitExplainsErrors(t *testing.T) {
+	content, err := os.ReadFile("testdata/errors.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(content)) {
+		fields := strings.SplitN(line, " | ", 3)
+		mistake, want, message := fields[0], fields[1], fields[2]
+		if hits := Index().Search(message); len(hits) == 0 || hits[0].Topic != want {
+			t.Errorf("%s: the first hit is not %s: %v", mistake, want, hits[:min(1, len(hits))])
+		}
+	}
+}
+
+func TestSearchFindsBugReports(t *testing.T) {
+	const want = "repair/troubleshooting#report-a-bug"
+	if hits := Index().Search("bug report"); len(hits) == 0 || hits[0].Topic != want {
+		t.Errorf("the first hit is not %s", want)
 	}
 }
 

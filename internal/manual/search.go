@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -14,13 +15,17 @@ import (
 // This file ranks sections by BM25F (Robertson and Zaragoza, "The Probabilistic Relevance Framework", 2009).
 // It has no table of synonyms. A symptom on the troubleshooting page counts as text of the sections
 // that its row links to, so that page is the place for the words that operators use.
+//
+// A pasted error consists mostly of timestamps, addresses and common words, which would decide its
+// ranking. So if a query contains an error that a symptom quotes, that row's sections come first.
 
 // Troubleshooting is the topic of the page that lists symptoms. It is shown if a search has no hit.
 const Troubleshooting = "repair/troubleshooting"
 
 // These limits bound the work of a search, which needs no login.
 const (
-	maxQueryBytes   = 200
+	maxQueryBytes   = 200  // for the ranking
+	maxErrorBytes   = 4096 // for quoted errors, which often end a long line or a stack trace
 	maxHits         = 15
 	maxExcerptWords = 30
 )
@@ -40,6 +45,13 @@ type Index struct {
 	entries  []entry
 	stems    map[string]string    // of each word in the manual
 	postings map[string][]posting // by stem
+	errors   []quotedError        // in the order of the troubleshooting page
+}
+
+// A quotedError is a part of an error message, in lower case, and an entry that explains the error.
+type quotedError struct {
+	text  string
+	entry int32
 }
 
 // An entry is a section that can be a hit.
@@ -67,8 +79,8 @@ func NewIndex(m Manual) *Index {
 		for _, s := range p.sections {
 			e := entry{topic, p.sections[0].Heading, p, s}
 			if s.Level > 1 {
-				if topic == Troubleshooting {
-					break
+				if topic == Troubleshooting && strings.Contains(s.Text, "\n|") {
+					continue
 				}
 				e.topic += "#" + s.Anchor
 				e.title += ": " + s.Heading
@@ -78,32 +90,55 @@ func NewIndex(m Manual) *Index {
 		}
 	}
 
-	symptoms := m.symptoms()
+	symptomText := map[string]string{} // by topic
+	for _, s := range m.symptoms() {
+		symptomText[s.topic] += s.text
+		x.addErrors(s)
+	}
+
 	for i, e := range x.entries {
 		relativeLength := float64(len(e.section.Text)*len(x.entries)) / float64(totalBytes)
 		x.add(i, e.section.Text, 1/(1-lengthEffect+lengthEffect*relativeLength))
 		x.add(i, e.page.sections[0].Heading, titleWeight)
 		x.add(i, e.section.Heading, headingWeight)
-		x.add(i, symptoms[e.topic], symptomWeight)
+		x.add(i, symptomText[e.topic], symptomWeight)
 	}
 	return x
 }
 
-// symptoms maps each topic to the first cells of the troubleshooting page's rows that link to it.
-func (m Manual) symptoms() map[string]string {
-	symptoms := map[string]string{}
+// A symptom is the first cell of a row of the troubleshooting page, and a topic that the row links to.
+type symptom struct{ text, topic string }
+
+// symptoms returns a symptom for each link in the tables of the troubleshooting page, in their order.
+func (m Manual) symptoms() []symptom {
+	var symptoms []symptom
 	text, _ := m.Read(Troubleshooting, "")
 	for line := range strings.Lines(text) {
 		row, isRow := strings.CutPrefix(line, "|")
 		if !isRow {
 			continue
 		}
-		symptom, guides, _ := strings.Cut(row, "|")
+		cell, guides, _ := strings.Cut(row, "|")
 		for _, parts := range link.FindAllStringSubmatch(guides, -1) {
-			symptoms[parts[3]+parts[4]] += symptom
+			symptoms = append(symptoms, symptom{cell, parts[3] + parts[4]})
 		}
 	}
 	return symptoms
+}
+
+var codeSpan = regexp.MustCompile("`([^`]*)`")
+
+// addErrors indexes the errors that a symptom quotes as code. A single word, such as KEEP, is not an error.
+func (x *Index) addErrors(s symptom) {
+	i := slices.IndexFunc(x.entries, func(e entry) bool { return e.topic == s.topic })
+	if i < 0 {
+		return
+	}
+	for _, span := range codeSpan.FindAllStringSubmatch(s.text, -1) {
+		if strings.ContainsAny(span[1], " _") {
+			x.errors = append(x.errors, quotedError{strings.ToLower(span[1]), int32(i)})
+		}
+	}
 }
 
 // add indexes one field of an entry. Entries must be added in ascending order.
@@ -165,7 +200,8 @@ type Hit struct {
 }
 
 // Search returns up to 15 sections that contain a word of query in any case or inflection, the best
-// first. It reads only the first 200 bytes of query.
+// first. It reads only the first 200 bytes of query for that. The sections for the errors in its first
+// 4,096 bytes precede all others.
 func (x *Index) Search(query string) []Hit {
 	var stems []string
 	for _, word := range words(query[:min(len(query), maxQueryBytes)]) {
@@ -189,12 +225,28 @@ func (x *Index) Search(query string) []Hit {
 	ranked := slices.SortedFunc(maps.Keys(scores), func(a, b int32) int {
 		return cmp.Or(cmp.Compare(scores[b], scores[a]), cmp.Compare(a, b))
 	})
+
+	explaining := x.entriesForErrors(query)
+	ranked = slices.DeleteFunc(ranked, func(i int32) bool { return slices.Contains(explaining, i) })
+	ranked = slices.Concat(explaining, ranked)
+
 	var hits []Hit
 	for _, i := range ranked[:min(len(ranked), maxHits)] {
 		e := x.entries[i]
 		hits = append(hits, Hit{e.topic, e.title, excerpt(x.bestLine(e.section, stems))})
 	}
 	return hits
+}
+
+// entriesForErrors returns the entries that explain an error in query, without duplicates.
+func (x *Index) entriesForErrors(query string) (entries []int32) {
+	query = strings.ToLower(query[:min(len(query), maxErrorBytes)])
+	for _, e := range x.errors {
+		if strings.Contains(query, e.text) && !slices.Contains(entries, e.entry) {
+			entries = append(entries, e.entry)
+		}
+	}
+	return entries
 }
 
 // bestLine returns the first line below the heading that has the most of the stems.

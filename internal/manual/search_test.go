@@ -58,6 +58,31 @@ func TestRanking(t *testing.T) {
 	}
 }
 
+func TestQuotedErrors(t *testing.T) {
+	x := indexOf(t, map[string]string{
+		"a": "# A\nline stalled", "b": "# B", "c": "# C",
+		"guides/repair/troubleshooting": "# Troubleshooting\n## Errors\n" +
+			"| `Not in here`, `ERR_IN`, `line` | [C](../../c.md), [B](../../b.md), or [gone](../../d.md) |\n## Report\nbug",
+	})
+	for name, c := range map[string]struct{ query, want string }{
+		"in the order of the links": {"stalled: NOT IN HERE", "c b a"},
+		"each section once":         {"not in here: ERR_IN", "c b"},
+		"a part of an error":        {"stalled: not in", "a"},
+		"a single word":             {"stalled line", "a b c"},
+		"longest error":             {strings.Repeat(" ", 4090) + "ERR_IN", "c b"},
+		"too long":                  {strings.Repeat(" ", 4091) + "ERR_IN", ""},
+		"a section without a table": {"bug", "repair/troubleshooting#report"},
+	} {
+		var got []string
+		for _, hit := range x.Search(c.query) {
+			got = append(got, hit.Topic)
+		}
+		if !slices.Equal(got, strings.Fields(c.want)) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 func TestHits(t *testing.T) {
 	page := "# Plant\n"
 	for i := range 16 {
