@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Compare tnode with PostgreSQL (pg_auto_failover) and MariaDB Galera (garbd), and print Markdown tables.
+"""Compare tnode with PostgreSQL (Patroni) and MariaDB Galera (garbd), and print Markdown tables.
 
 measurements:
   faults  the outage and the lost rows after each of five faults
@@ -42,7 +42,7 @@ COSTS = {"writes": costs.writes, "syncs": costs.syncs, "idle": costs.idle}
 COMMON_PROGRAMS = {"ip": "iproute2", "nft": "nftables", "sysctl": "procps", "setpriv": "util-linux"}
 PROGRAMS = {
     "tnode": {},
-    "postgres": {"pg_autoctl": "pg-auto-failover-cli postgresql-15-auto-failover"},
+    "postgres": {"etcd": "etcd-server", "pg_ctlcluster": "postgresql"},
     "galera": {"mariadbd": "mariadb-server galera-4", "garbd": "galera-arbitrator-4", "rsync": "rsync"},
 }
 MODULES = {
@@ -60,6 +60,7 @@ def parse_arguments():
     add("measurements", nargs="+", choices=["faults", *COSTS], metavar="measurement", help="see above")
     add("--products", nargs="+", choices=list(TITLES), default=list(TITLES), help="default: all")
     add("--bin", default="bin", type=os.path.abspath, help="directory of tnode and tarbitrator (default: bin)")
+    add("--patroni", default="/opt/patroni/bin/patroni", type=os.path.abspath, help="the program (default: %(default)s)")
     add("--faults", nargs="+", choices=list(faults.FAULTS), default=list(faults.FAULTS), metavar="NAME", help="as in the table")
     add("--window", default=90, type=int, metavar="SECONDS", help="time from a fault to its repair (default: 90)")
     add("--short-timers", action="store_true", help="let PostgreSQL and Galera detect failures sooner")
@@ -79,6 +80,8 @@ def check_installation(options):
         sys.exit(f"packages are missing; run: apt-get install {' '.join(missing)}")
     if "tnode" in options.products and not Path(options.bin, "tnode").exists():
         sys.exit(f"{options.bin}/tnode does not exist; run make build, or set --bin")
+    if "postgres" in options.products and not Path(options.patroni).exists():
+        sys.exit(f"{options.patroni} does not exist; install it as in docs/benchmarks/compared.md, or set --patroni")
 
 
 def run_job(job, directory, options):

@@ -18,7 +18,6 @@ HOSTS = ("a", "b")
 MACHINES = (*HOSTS, "w")
 OTHER = {"a": "b", "b": "a"}
 ADDRESS = {"a": "10.91.7.1", "b": "10.91.7.2", "w": "10.91.7.9"}
-NETWORK = "10.91.7.0/24"
 CLIENT_ADDRESS = "10.91.7.254"
 
 
@@ -90,7 +89,7 @@ class Machines:
         argv += ["unshare", "--pid", "--ipc", "--fork", "--mount-proc"]
         argv += ["sh", "-c", 'mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /dev/shm && exec "$@"', "boot"]
         argv += ["setpriv", "--reuid", self.user, "--regid", self.user, "--clear-groups"]
-        argv += ["sh", "-c", f"while :; do\n{command}\nsleep 2\ndone"]
+        argv += ["sh", "-c", f"while :; do\n{command}\n[ ! -e halt ] || exit\nsleep 2\ndone"]
 
         home = self.home(name)
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": home, "LANG": "C.UTF-8"}
@@ -116,13 +115,16 @@ class Machines:
 
     def shut_down(self, name):
         """Send SIGTERM to the product, and wait until it has exited."""
+        halt = self.home(name) / "halt"
+        halt.touch()  # or process 1 would start the product again
+
         [init] = children(self.running[name].pid)
-        os.kill(init, signal.SIGSTOP)  # or it would start the product again
         for pid in children(init):
             os.kill(pid, signal.SIGTERM)
 
-        retry(f"the shutdown of {name}", lambda: self.processes(name) == [init])
-        self.kill(name)
+        retry(f"the shutdown of {name}", lambda: self.running[name].poll() is not None)
+        del self.running[name]
+        halt.unlink()
 
     def plug(self, name):
         run("ip", "link", "set", f"port-{name}", "master", "switch")

@@ -1,33 +1,37 @@
-"""PostgreSQL with pg_auto_failover, whose monitor is the witness.
+"""PostgreSQL with Patroni. etcd runs on all three machines, and alone on the witness.
 
-All settings are those of pg_autoctl: fsync and synchronous_commit are on, and the standby is synchronous.
+Patroni runs in synchronous mode, without which a failover loses acknowledged rows. Its timers and those of etcd are the defaults.
 """
 
 import io
+import json
 import select
+import urllib.request
 from pathlib import Path
 
 import psycopg2
 from psycopg2.extensions import POLL_OK, POLL_READ
 
-from cluster import TIME, Cluster, timestamp_text
-from machines import ADDRESS, NETWORK, retry
+from cluster import QUERY_TIMEOUT_SECONDS, TIME, Cluster, timestamp_text
+from machines import ADDRESS, HOSTS, MACHINES, retry
 
-SHORT_MONITOR_TIMERS_MS = {
-    "health_check_period": 1000,
-    "health_check_timeout": 1000,
-    "health_check_retry_delay": 500,
-    "node_considered_unhealthy_timeout": 4000,
-    "primary_demote_timeout": 6000,
-}
-SHORT_PARTITION_TIMEOUT_SECONDS = 4
+# The defaults are 30, 10 and 10. These are the lowest values that Patroni's documentation allows.
+SHORT_TIMERS_SECONDS = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3}
+SHORT_WAL_SENDER_TIMEOUT = "5s"  # after which the master gives up a silent standby; PostgreSQL's default is 60 s
+
+ETCD_COMMAND = """\
+etcd --name {name} --data-dir etcd --initial-cluster {members} \\
+    --listen-peer-urls http://{address}:2380 --initial-advertise-peer-urls http://{address}:2380 \\
+    --listen-client-urls http://{address}:2379 --advertise-client-urls http://{address}:2379"""
 
 # Process IDs repeat at each boot of a machine, so the file of an earlier boot could name a live process.
-COMMAND = """\
-export PGDATA=$HOME/data XDG_RUNTIME_DIR=/run/postgresql
-[ -e /run/postgresql ] || {{ mkdir /run/postgresql; rm -f data/postmaster.pid; }}
-[ -e created ] || {{ {create} && touch created; }}
-pg_autoctl run"""
+HOST_COMMAND = """\
+if [ ! -e /run/booted ]; then
+    touch /run/booted
+    rm -f data/postmaster.pid
+    {etcd} &
+fi
+{patroni} patroni.yml"""
 
 SCHEMA = """
 CREATE SCHEMA IF NOT EXISTS plant;
@@ -39,65 +43,70 @@ class Postgres(Cluster):
     user = "postgres"
 
     def command(self, name):
-        pg_ctl = max(Path("/usr/lib/postgresql").glob("*/bin/pg_ctl"))
-        options = f"--hostname {ADDRESS[name]} --pgport 5432 --auth trust --no-ssl --pgctl {pg_ctl}"
+        members = ",".join(f"{member}=http://{address}:2380" for member, address in ADDRESS.items())
+        etcd = ETCD_COMMAND.format(name=name, address=ADDRESS[name], members=members)
+        return HOST_COMMAND.format(etcd=etcd, patroni=self.options.patroni) if name in HOSTS else etcd
 
-        if name == "w":
-            steps = [f"pg_autoctl create monitor {options}"]
-            timers = [f"echo pgautofailover.{key}={ms} >> data/postgresql.conf" for key, ms in SHORT_MONITOR_TIMERS_MS.items()]
-        else:
-            monitor = f"postgres://autoctl_node@{ADDRESS['w']}/pg_auto_failover"
-            steps = [f"pg_autoctl create postgres {options} --name {name} --monitor {monitor}"]
-            timers = [f"pg_autoctl config set timeout.network_partition_timeout {SHORT_PARTITION_TIMEOUT_SECONDS}"]
-
-        steps.append(f"echo host all all {NETWORK} trust >> data/pg_hba.conf")
+    def configuration(self, host):
+        """Return the settings of Patroni on a host."""
+        shared = {"synchronous_mode": True, "postgresql": {"use_pg_rewind": True}}
         if self.options.short_timers:
-            steps += timers
-        return COMMAND.format(create=" && ".join(steps))
+            shared |= SHORT_TIMERS_SECONDS
+            shared["postgresql"]["parameters"] = {"wal_sender_timeout": SHORT_WAL_SENDER_TIMEOUT}
+
+        return {
+            "scope": "site",
+            "name": host,
+            "restapi": {"listen": f"{ADDRESS[host]}:8008", "connect_address": f"{ADDRESS[host]}:8008"},
+            "etcd3": {"hosts": [f"{address}:2379" for address in ADDRESS.values()]},
+            "bootstrap": {"initdb": ["data-checksums"], "dcs": shared},  # pg_rewind needs the checksums
+            "postgresql": {
+                "listen": "0.0.0.0:5432",
+                "connect_address": f"{ADDRESS[host]}:5432",
+                "data_dir": str(self.machines.home(host) / "data"),
+                "bin_dir": str(max(Path("/usr/lib/postgresql").glob("*/bin"))),
+                "parameters": {"unix_socket_directories": "/run"},
+                "pg_hba": ["host all all all trust", "host replication all all trust"],
+                "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "replicator"}},
+            },
+        }
 
     def create(self, sensors):
-        self.boot_new("w", expected_states={})
-        self.boot_new("a", expected_states={"a": "single"})
-        retry("the table", lambda: self.query("a", SCHEMA))
-        self.boot_new("b", expected_states={"a": "primary", "b": "secondary"})
+        for host in HOSTS:
+            (self.machines.home(host) / "patroni.yml").write_text(json.dumps(self.configuration(host)))  # JSON is YAML
 
-    def boot_new(self, name, expected_states):
-        """Start a machine for the first time, and wait until the monitor has these states."""
-        self.start(name)
-        retry(f"pg_autoctl create on {name}", (self.machines.home(name) / "created").exists)
-        retry(f"the states {expected_states}", lambda: self.states() == expected_states)
+        # etcd offers the API that Patroni uses only once it has seen all members.
+        for name in MACHINES:
+            self.start(name)
+        retry("the table", lambda: self.query(self.master(), SCHEMA))
 
-    def states(self):
-        """Return the monitor's state of each host, or None for a host in transition."""
-        rows = self.query("w", "SELECT nodename, reportedstate, goalstate FROM pgautofailover.node")
-        return {host: reported if reported == goal else None for host, reported, goal in rows}
+    def hosts_by_role(self):
+        """Return the roles that Patroni has recorded in etcd."""
+        with urllib.request.urlopen(f"http://{ADDRESS['a']}:8008/cluster", timeout=QUERY_TIMEOUT_SECONDS) as response:
+            return {member["role"]: member["name"] for member in json.load(response)["members"]}
 
     def is_healthy(self):
-        if set(self.states().values()) != {"primary", "secondary"}:
+        if set(self.hosts_by_role()) != {"leader", "sync_standby"}:
             return False
-
-        [[reachable]] = self.query("w", "SELECT bool_and(health = 1) FROM pgautofailover.node")
-        standbys = self.query(self.master(), "SELECT state FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')")
-        return reachable and standbys == [("streaming",)]
+        return self.query(self.master(), "SELECT state FROM pg_stat_replication WHERE sync_state = 'sync'") == [("streaming",)]
 
     def master(self):
-        [host] = [host for host, state in self.states().items() if state == "primary"]
-        return host
+        return self.hosts_by_role()["leader"]
 
     def connect(self, name, timeout=None):
-        return Connection(ADDRESS[name], "pg_auto_failover" if name == "w" else "postgres", timeout)
+        return Connection(ADDRESS[name], timeout)
 
 
 class Connection:
     """A connection of libpq. Only its asynchronous mode allows a short timeout, and only the other mode allows COPY."""
 
-    def __init__(self, address, database, timeout):
+    def __init__(self, address, timeout):
         self.timeout = timeout
         self.is_prepared = False
 
         self.connection = psycopg2.connect(
             host=address,
-            dbname=database,
+            dbname="postgres",
             user="postgres",
             sslmode="disable",
             gssencmode="disable",
