@@ -163,22 +163,38 @@ func (d *draft) save() (changed bool, err error) {
 
 	for path, text := range d.files {
 		changed = changed || !hasContent(path, text)
-		if filepath.Ext(path) == ".crt" {
-			err = replaceFile(path, string(text))
-		} else if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil {
-			err = checkfile.Replace(path, text) // mode 0600
-		}
-		if err == nil && filepath.Dir(path) == filepath.Dir(d.path) { // the service does not read the file of --ca-key
-			err = owner.GiveKey(d.config.DataDir, path)
-		}
-		if err != nil {
+		if err := d.saveFile(path, text); err != nil {
 			return false, err
 		}
 	}
 
 	// The configuration names the other files, so it is written when they exist.
 	changed = changed || !hasContent(d.path, []byte(d.text))
-	return changed, replaceFile(d.path, d.text)
+	return changed, d.asOwner(func() error { return replaceFile(d.path, d.text) })
+}
+
+// asOwner runs f as the owner of the configuration directory. If that is the service's user, as in the image, its
+// links and its configuration could otherwise make root read or overwrite any file.
+func (d *draft) asOwner(f func() error) error { return owner.Do(filepath.Dir(d.path), f) }
+
+// saveFile writes one of d.files, so that the service can read it.
+func (d *draft) saveFile(path string, text []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	if filepath.Dir(path) != filepath.Dir(d.path) { // the file of --ca-key, which only root reads
+		return checkfile.Replace(path, text)
+	}
+
+	return d.asOwner(func() error {
+		if filepath.Ext(path) == ".crt" {
+			return replaceFile(path, string(text))
+		}
+		if err := checkfile.Replace(path, text); err != nil { // mode 0600
+			return err
+		}
+		return owner.GiveKey(d.config.DataDir, path)
+	})
 }
 
 func hasContent(path string, want []byte) bool {
@@ -255,7 +271,7 @@ func localStatus(ctx context.Context, config conf.Config) (*client.Status, error
 	return local.Status(ctx, config.EndPoint())
 }
 
-// replaceFile rewrites a file atomically. It keeps the owner and the mode. A new file belongs to the owner of its directory.
+// replaceFile rewrites a file atomically. It keeps the mode, and as root also the owner.
 func replaceFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -266,13 +282,10 @@ func replaceFile(path, text string) error {
 	}
 	defer os.Remove(f.Name())
 
-	if err := owner.Give(filepath.Dir(path), f.Name()); err != nil {
-		return err
-	}
 	mode := fs.FileMode(0o644)
 	if info, err := os.Stat(path); err == nil {
 		mode = info.Mode().Perm()
-		if old, ok := info.Sys().(*syscall.Stat_t); ok {
+		if old, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
 			if err := f.Chown(int(old.Uid), int(old.Gid)); err != nil {
 				return err
 			}

@@ -57,6 +57,9 @@ func readPrivate(path string) ([]byte, error) {
 			return b, nil
 		}
 	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("read key file: %w: as root, give the file and its directory to user %d with chown", err, os.Geteuid())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read key file: %w", err)
 	}

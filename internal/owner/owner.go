@@ -54,27 +54,26 @@ func Do(dir string, run func() error) error {
 	return errors.Join(run(), syscall.Seteuid(0))
 }
 
-// Give passes the file path from root to the owner of dir. It does nothing unless root owns the file, and
-// another user owns dir.
-func Give(dir, path string) error {
-	stat, err := otherOwner(dir)
-	if stat == nil {
-		return err
-	}
-	if other, err := otherOwner(path); other != nil || err != nil { // the file may be on a read-only mount
-		return err
-	}
-	return os.Lchown(path, int(stat.Uid), int(stat.Gid))
-}
-
-// GiveKey is like Give for a key file that the service in dataDir reads. The file remains root's if it is in
-// /etc/PROGRAM and the unit of that program is installed, because systemd then passes it on as a credential.
+// GiveKey passes a key file from root to the owner of dataDir, so that the service can read it. It does nothing unless
+// root owns the file, and another user owns dataDir. The file also remains root's if it is on a read-only mount, or if
+// it is in /etc/PROGRAM and the unit of that program is installed, because systemd then passes it on as a credential.
 func GiveKey(dataDir, path string) error {
 	parent, program := filepath.Split(filepath.Dir(path))
 	if _, err := os.Stat("/usr/lib/systemd/system/" + program + "d.service"); err == nil && parent == "/etc/" {
 		return nil
 	}
-	return Give(dataDir, path)
+
+	stat, err := otherOwner(dataDir)
+	if stat == nil {
+		return err
+	}
+	if other, err := otherOwner(path); other != nil || err != nil {
+		return err
+	}
+	if err := os.Lchown(path, int(stat.Uid), int(stat.Gid)); !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return nil
 }
 
 // otherOwner returns the status of dir if this process runs as root and another user owns dir, or else nil.

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"bytes"
+	"errors"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -12,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // TestRootPreservesFileOwner runs a host, an arbitrator and a tool as root in directories of the
@@ -137,4 +140,36 @@ func TestServiceReadsKeysThatRootCreates(t *testing.T) {
 	mustRun(t, string(text), "init", "-c", host.Conf, "--tls", "--enrol-key", "-")
 	host.Start()
 	host.AwaitLog("serving certificates")
+}
+
+// TestRootFollowsNoLinkOfTheService lets the service user own the configuration directory, as in the image. Its links
+// must not make root read or overwrite a file for it.
+func TestRootFollowsNoLinkOfTheService(t *testing.T) {
+	t.Parallel()
+	if os.Getuid() != 0 {
+		prereq.Missing(t, "requires root")
+	}
+	const service = 54321
+	secret, dir := t.TempDir(), t.TempDir()
+	initIn := func(dir string) (code int, out string) {
+		return runTnode(t, "init", "-c", dir, "--tls", "--set", "dataDir="+filepath.Join(dir, "data"), "localhost")
+	}
+	if code, out := initIn(secret); code != 0 {
+		t.Fatal(out)
+	}
+	key := filepath.Join(secret, "ca.key")
+	text, err := os.ReadFile(key)
+	vtest.Must(t, errors.Join(err, os.Chmod(filepath.Dir(dir), 0o755), os.Chown(dir, service, service))) //nolint:gosec // for the service
+
+	for _, name := range []string{"ca.key", "ca.key.new"} {
+		link := filepath.Join(dir, name)
+		vtest.Must(t, os.Symlink(key, link))
+		if code, out := initIn(dir); code == 0 || !strings.Contains(out, "permission denied") {
+			t.Errorf("with the link %s: code %d, %s", name, code, out)
+		}
+		vtest.Must(t, os.RemoveAll(link))
+	}
+	if after, err := os.ReadFile(key); !bytes.Equal(after, text) {
+		t.Errorf("root's key has changed: %v", err)
+	}
 }
