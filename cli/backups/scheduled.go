@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 )
 
@@ -174,7 +175,7 @@ func checkMounted(j schedule.Job) error {
 		return fmt.Errorf("open %s: %w: mount a disk or a share there", j.Dir, err)
 	}
 	if j.LocalDisk {
-		return nil
+		return mounts.CheckVolume(j.Dir) // a backup must outlive its container
 	}
 	for _, dir := range []string{"/", j.DataDir} {
 		if syscall.Stat(dir, &local) == nil && local.Dev == target.Dev {

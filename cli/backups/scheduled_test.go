@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 )
 
@@ -197,5 +198,14 @@ func TestTwoClustersInOneSeries(t *testing.T) {
 	}
 	if err := rehearse(); err == nil || !strings.Contains(err.Error(), "is a backup of cluster 7") {
 		t.Errorf("the rehearsal reports %v", err)
+	}
+}
+
+func TestLocalDiskOfContainerNeedsVolume(t *testing.T) {
+	t.Setenv(mounts.RequireVolumeEnv, "1")
+	t.Setenv(mounts.AllowVolatileEnv, "")
+	err := checkMounted(schedule.Job{Schedule: schedule.Schedule{Dir: "/nightly", LocalDisk: true}})
+	if err == nil || !strings.Contains(err.Error(), "mount a disk or a volume") {
+		t.Errorf("got %v, want a refusal", err)
 	}
 }
