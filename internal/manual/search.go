@@ -18,6 +18,7 @@ import (
 //
 // A pasted error consists mostly of timestamps, addresses and common words, which would decide its
 // ranking. So if a query contains an error that a symptom quotes, that row's sections come first.
+// That does not apply to a question in plain words, such as "arbitrator connection refused", in which each word counts.
 
 // Troubleshooting is the topic of the page that lists symptoms. It is shown if a search has no hit.
 const Troubleshooting = "repair/troubleshooting"
@@ -241,8 +242,13 @@ func (x *Index) Search(query string) []Hit {
 // entriesForErrors returns the entries that explain an error in query, without duplicates.
 func (x *Index) entriesForErrors(query string) (entries []int32) {
 	query = strings.ToLower(query[:min(len(query), maxErrorBytes)])
+	isPasted := strings.ContainsAny(query, ":_")
 	for _, e := range x.errors {
-		if strings.Contains(query, e.text) && !slices.Contains(entries, e.entry) {
+		matches := query == e.text
+		if isPasted {
+			matches = strings.Contains(query, e.text)
+		}
+		if matches && !slices.Contains(entries, e.entry) {
 			entries = append(entries, e.entry)
 		}
 	}

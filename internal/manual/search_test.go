@@ -68,6 +68,8 @@ func TestQuotedErrors(t *testing.T) {
 		"in the order of the links": {"stalled: NOT IN HERE", "c b a"},
 		"each section once":         {"not in here: ERR_IN", "c b"},
 		"a part of an error":        {"stalled: not in", "a"},
+		"a typed error":             {"not in here", "c b"},
+		"a typed question":          {"line stalled not in here", "a b c"},
 		"a single word":             {"stalled line", "a b c"},
 		"longest error":             {strings.Repeat(" ", 4090) + "ERR_IN", "c b"},
 		"too long":                  {strings.Repeat(" ", 4091) + "ERR_IN", ""},
