@@ -82,6 +82,39 @@ func TestOnlyLastingFaultsPage(t *testing.T) {
 	}
 }
 
+// A standby pauses for 6 s in every 12 s. ASYNC then stays raised for longer than its cause, but is no longer true.
+func TestIntermittentAlarmIsNotifiedOnlyWhileTrue(t *testing.T) {
+	for name, c := range map[string]struct {
+		returnsAt int // the second in which ASYNC is found once more
+		want      string
+	}{
+		"repaired":     {-1, "true HOST_OFFLINE x, false HOST_OFFLINE x"},
+		"not repaired": {72, "true HOST_OFFLINE x, false HOST_OFFLINE x, true ASYNC x, false ASYNC x"},
+	} {
+		var b Board
+		p := fakeNotifier{now: time.Unix(1000, 0)}
+		var got []string
+		for second := range 200 {
+			var found []Finding
+			paused := second < 48 && second%12 >= 6
+			if paused {
+				found = append(found, Finding{Code: HostOffline, Object: "x"})
+			}
+			if paused || second == c.returnsAt {
+				found = append(found, Finding{Code: Async, Object: "x"})
+			}
+
+			b.Step(p.now, found)
+			if sent := p.advance(1, b.Raised()...); sent != "" {
+				got = append(got, sent)
+			}
+		}
+		if strings.Join(got, ", ") != c.want {
+			t.Errorf("%s: notified %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 // SHOW STREAMS lists rollups, so no alarm may call a pipe a stream.
 func TestPipeAlarmsNameThePipe(t *testing.T) {
 	for _, k := range kinds {

@@ -69,7 +69,9 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 
 	var list []Change
 	for _, entry := range l.entries {
-		if !entry.notified && (entry.Code.hasCauseIn(codes) || entry.awaitsCause(now)) {
+		// The text of an absent alarm would be false. It is notified if its finding returns.
+		withheld := entry.Absent || entry.Code.hasCauseIn(codes) || entry.AwaitsCause(now)
+		if !entry.notified && withheld {
 			continue
 		}
 		active := entry.clearedAt.IsZero()
@@ -91,11 +93,11 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	return slices.DeleteFunc(list, func(c Change) bool { return !c.HasTextOf(list[0]) })
 }
 
-// awaitsCause reports whether the alarm is so new that its cause may not be raised yet. A group
+// AwaitsCause reports whether the alarm is so new that its cause may not be raised yet. A group
 // continues without a host seconds before that host counts as offline, or its disk as hung.
-func (e *ledgerEntry) awaitsCause(now time.Time) bool {
-	hasLateCause := e.Code.hasCauseIn(map[Code]bool{HostOffline: true, DiskHung: true})
-	return hasLateCause && now.Sub(e.Since) < sustainedDelay+resyncDelay
+func (a Alarm) AwaitsCause(now time.Time) bool {
+	hasLateCause := a.Code.hasCauseIn(map[Code]bool{HostOffline: true, DiskHung: true})
+	return hasLateCause && now.Sub(a.Since) < sustainedDelay+resyncDelay
 }
 
 // HasTextOf reports whether c and other can share a message, which lists both objects.
@@ -202,7 +204,7 @@ func (l *Ledger) Notified() []Notified {
 func (l *Ledger) Adopt(notified []Notified) {
 	l.entries = make(map[alarmKey]*ledgerEntry, len(notified))
 	for _, t := range notified {
-		a := Alarm{Finding{Code: t.Code.current(), Object: t.Object}, t.Code.Level(), t.Since}
+		a := Alarm{Finding: Finding{Code: t.Code.current(), Object: t.Object}, Level: t.Code.Level(), Since: t.Since}
 		l.entries[alarmKey{a.Code, a.Object}] = &ledgerEntry{Alarm: a, notified: true}
 	}
 }

@@ -39,7 +39,7 @@ func (t *fakeNotifier) advance(seconds int, raised ...Alarm) string {
 }
 
 func raisedAlarm(code Code, object, what string) Alarm {
-	return Alarm{Finding{Code: code, Object: object, Description: what}, code.kind().level, time.Unix(1, 0)}
+	return Alarm{Finding: Finding{Code: code, Object: object, Description: what}, Level: code.kind().level, Since: time.Unix(1, 0)}
 }
 
 func want(t *testing.T, got, want string) {
