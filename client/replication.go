@@ -159,6 +159,8 @@ type SiteHealth struct {
 	Version string    `json:"version"`
 	Level   string    `json:"level"`            // "ok", "warning" or "critical"
 	Alarms  []string  `json:"alarms,omitempty"` // codes, the most urgent first
+	// Site identifies the sender within the hub. Clients do not receive it.
+	Site string `json:"-"`
 }
 
 // Values of IncomingDatabase.State.

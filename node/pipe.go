@@ -82,8 +82,8 @@ func (h pipeHost) RetentionBudget(g id.Group, after id.Index) pipes.RetentionBud
 	return h.node.retention.Budget(g, after)
 }
 
-func (h pipeHost) RecordHandshake(req replication.HandshakeRequest) {
-	h.node.streams.RecordHandshake(req)
+func (h pipeHost) RecordHandshake(account string, req replication.HandshakeRequest) {
+	h.node.streams.RecordHandshake(account, req)
 }
 
 func (h pipeHost) RecordDelivery(r replication.DeliveryRequest, bytes int) {

@@ -63,6 +63,7 @@ type contact struct {
 	// Accepted is the time of the last delivery with data that has succeeded, and Resynced that of the last one in a resync.
 	Accepted, Resynced time.Time         `json:",omitzero"`
 	Health             client.SiteHealth `json:",omitzero"`
+	Account            string            `json:",omitzero"` // that sent Health; empty if the receiving host runs release 0.5.0
 
 	// These are from the last handshake. They are zero if this host has had only deliveries.
 	Pipe, From  string // name of the pipe, and endpoint of the sending host
@@ -73,9 +74,9 @@ type contact struct {
 }
 
 // RecordHandshake records a handshake from an authorized stream of another cluster.
-func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
+func (s *Streams) RecordHandshake(account string, h replication.HandshakeRequest) {
 	h.Stream.Sink = s.host.Origin()
-	s.recordContact(h.Stream, h.Database, h.Lag, h.Health, func(c *contact) {
+	s.recordContact(account, h.Stream, h.Database, h.Lag, h.Health, func(c *contact) {
 		c.Pipe = sanitize(h.Pipe, sql.MaxPipeName)
 		c.From = sanitize(h.From, maxEndPoint)
 		c.Cluster = h.Cluster
@@ -87,7 +88,7 @@ func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 
 // RecordDelivery records a delivery that has succeeded, and the size of its compressed body.
 func (s *Streams) RecordDelivery(r replication.DeliveryRequest, bytes int) {
-	s.recordContact(r.Stream, r.Database, r.Lag, r.Health, func(c *contact) {
+	s.recordContact(r.Client.User, r.Stream, r.Database, r.Lag, r.Health, func(c *contact) {
 		c.Bytes += int64(bytes)
 		if len(r.Payload) > 0 {
 			c.Accepted = c.At
@@ -100,7 +101,7 @@ func (s *Streams) RecordDelivery(r replication.DeliveryRequest, bytes int) {
 
 // recordContact records a request of a stream. update runs under the lock.
 func (s *Streams) recordContact(
-	stream op.StreamID, database string, lag *time.Duration, health *replication.Health, update func(*contact),
+	account string, stream op.StreamID, database string, lag *time.Duration, health *replication.Health, update func(*contact),
 ) {
 	key, now := incomingKey{sanitize(database, sql.MaxDatabaseName), stream}, s.host.Now()
 	s.mu.Lock()
@@ -113,7 +114,7 @@ func (s *Streams) recordContact(
 	c.At, c.Lag = now, lag
 	c.First = cmp.Or(c.First, now)
 	if health != nil {
-		c.Health = checkedHealth(health, now)
+		c.Health, c.Account = checkedHealth(health, now), account
 	}
 	update(&c)
 	s.mu.contacts[key] = c

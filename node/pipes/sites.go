@@ -49,7 +49,8 @@ type sourceRecords struct {
 	clusters    map[id.Cluster]contact  // the same for each source, if there are several
 	streams     map[op.StreamID]contact // the newest contact of each stream, or else the time of its checkpoint
 	bytes       int64
-	health      client.SiteHealth // the newest report
+	health      []client.SiteHealth // see shareHealth
+	shown       client.SiteHealth   // in the previous result
 }
 
 // sourceRecords groups the reports by database.
@@ -68,7 +69,7 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 
 	for _, row := range s.previous { // a vgroup reports no checkpoints during an election
 		if db, _ := s.view.Database(row.Database); row.LastContact.After(db.Created) {
-			seen(row.Database, row.LastContact).health = row.Health
+			seen(row.Database, row.LastContact).shown = row.Health
 		}
 	}
 
@@ -76,8 +77,9 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 		for _, c := range r.Contacts {
 			x := seen(c.Database, c.At)
 			x.bytes += c.Bytes
-			if c.Health.At.After(x.health.At) {
-				x.health = c.Health
+			if !c.Health.At.IsZero() {
+				c.Health.Site = c.site()
+				x.health = append(x.health, c.Health)
 			}
 			if c.At.After(x.streams[c.Stream].At) {
 				x.streams[c.Stream] = c
@@ -101,6 +103,8 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 			}
 		}
 	}
+
+	shareHealth(s.view, all)
 	return all
 }
 
@@ -141,8 +145,8 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 			row.State = client.SourceConnected
 		}
 
-		if x.lastContact.Sub(x.health.At) < connectedFor(db) { // otherwise a site that sends no reports has taken over
-			row.Health = x.health
+		if len(x.health) > 0 {
+			row.Health = slices.MaxFunc(x.health, compareHealth)
 		}
 		if lag, known := lagOf(streams, now); known {
 			row.LagSeconds = new(int64(lag.Seconds()))

@@ -139,16 +139,83 @@ func TestWorstSiteComesFirst(t *testing.T) {
 	add("warning", 0, 0, "ASYNC")
 	add("silent", 2*time.Hour, 0)
 	add("critical", 0, 0, "ASYNC", "HOST_DOWN")
-	sites := newClusterStatus(&view, []report{r}).incoming(noon)
+	s := newClusterStatus(&view, []report{r})
+	sites := s.incoming(noon)
 	var got []string
 	for _, x := range sites {
 		got = append(got, x.Database)
 	}
-	for _, f := range healthFindings(sites) {
+	for _, f := range s.healthFindings(sites) {
 		got = append(got, string(f.Code))
 	}
 	if want := "[critical silent warning late backlog ok SITE_CRITICAL SITE_WARNING SITE_WARNING]"; fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func TestHubKeepsOneHealthForEachSite(t *testing.T) {
+	view := &meta.View{Databases: []meta.Database{
+		{Name: "history", SourceInterval: time.Minute, Created: noon.Add(-time.Hour)},
+		{Name: "plant", SourceInterval: time.Minute, Created: noon.Add(-2 * time.Hour)},
+	}}
+	sent := func(database, account string, cluster id.Cluster, minutesAgo time.Duration, codes ...string) contact {
+		at := noon.Add(-minutesAgo * time.Minute)
+		health := checkedHealth(&replication.Health{Alarms: codes}, at)
+		return contact{Database: database, Account: account, Stream: op.StreamID{Source: cluster}, At: at, Health: health}
+	}
+
+	for _, c := range []struct {
+		name     string
+		contacts []contact
+		want     string
+	}{
+		{"one fault", []contact{sent("history", "ship7", 7, 0, "FAULTY"), sent("plant", "ship7", 7, 1, "FAULTY")},
+			"[history critical plant critical database plant (FAULTY)]"},
+		{"reported by the newer database only", []contact{sent("history", "ship7", 7, 0, "FAULTY"), sent("plant", "ship7", 7, 20)},
+			"[history critical plant critical database plant (FAULTY)]"},
+		{"repaired while a database is idle", []contact{sent("history", "ship7", 7, 20, "FAULTY"), sent("plant", "ship7", 7, 0)},
+			"[history ok plant ok]"},
+		{"another account claims the cluster", []contact{sent("history", "ship7", 7, 20, "FAULTY"), sent("plant", "thief", 7, 0)},
+			"[history critical plant ok database history (FAULTY)]"},
+		{"two clusters share an account", []contact{sent("history", "fleet", 7, 20, "FAULTY"), sent("plant", "fleet", 8, 0)},
+			"[history critical plant ok database history (FAULTY)]"},
+		{"two sites share a database", []contact{sent("plant", "ship7", 7, 20, "FAULTY"), sent("plant", "ship8", 8, 0, "ASYNC")},
+			"[plant critical history  database plant (FAULTY) database plant (ASYNC)]"},
+		{"a host of 0.5.0 records no account", []contact{sent("history", "", 7, 20, "FAULTY"), sent("plant", "", 7, 0)},
+			"[history critical plant ok database history (FAULTY)]"},
+	} {
+		describe := func(s clusterStatus) string {
+			var got []string
+			rows := s.incoming(noon)
+			for _, row := range rows {
+				got = append(got, row.Database, row.Health.Level)
+			}
+			for _, f := range s.healthFindings(rows) {
+				got = append(got, f.Object)
+			}
+			return fmt.Sprint(got)
+		}
+		s := newClusterStatus(view, []report{{Contacts: c.contacts}})
+		s.started = noon
+		if got := describe(s); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+
+		if c.contacts[0].Database != c.contacts[1].Database {
+			s.previous, s.reports = s.incoming(noon), nil
+			if got := describe(s); got != c.want {
+				t.Errorf("%s, after the receiving host has failed: got %s, want %s", c.name, got, c.want)
+			}
+		}
+	}
+}
+
+func TestSiteReportsNoEffectBeforeItsCause(t *testing.T) {
+	for age, want := range map[time.Duration]string{0: "[]", time.Minute: "[ASYNC]"} {
+		async := alarm.Alarm{Finding: alarm.Finding{Code: alarm.Async}, Level: alarm.Warning, Since: time.Now().Add(-age)}
+		if got := fmt.Sprint(healthFor(meta.Pipe{NoRemovals: true}, []alarm.Alarm{async}).Alarms); got != want {
+			t.Errorf("ASYNC for %v: got %s, want %s", age, got, want)
+		}
 	}
 }
 

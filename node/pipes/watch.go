@@ -59,7 +59,8 @@ func (s *Streams) watch(ctx context.Context) {
 			Received:    map[string]int64{},
 			Findings:    newClusterStatus(view, reports[:1]).findings(now, was.Findings), // reports[0] is this host's
 		}
-		next.SiteFindings = slices.Concat(newClusterStatus(view, reports).refusalFindings(now), healthFindings(next.Incoming))
+		cluster := newClusterStatus(view, reports)
+		next.SiteFindings = slices.Concat(cluster.refusalFindings(now), cluster.healthFindings(next.Incoming))
 		for _, p := range view.Pipes {
 			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -171,12 +172,20 @@ func TestHubSeesTheHealthOfASite(t *testing.T) {
 	hub, atHub := testhost.Single(t)
 	_, a, b, atSite := testhost.Pair(t)
 	query(t, atSite, "CREATE DATABASE plant REPLICA 2 VGROUPS 1")
-	mustRunTnode(t, "pipe", "start", "-f", a.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--interval", "0", "plant")
-	awaitCell(t, atHub, "SHOW REPLICATION SITES", "health", "ok")
+	query(t, atSite, "CREATE DATABASE history REPLICA 2 VGROUPS 1")
+	mustRunTnode(t, "pipe", "start", "-f", a.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--interval", "0", "plant", "history")
+	awaitBoth := func(column, want string) {
+		t.Helper()
+		await(t, "both databases show "+want, func() bool {
+			return slices.Equal(programs.Column(t, query(t, atHub, "SHOW REPLICATION SITES"), column), []string{want, want})
+		})
+	}
+	awaitBoth("health", "ok")
 	b.Stop()
-	awaitCell(t, atHub, "SHOW REPLICATION SITES", "alarms", "HOST_OFFLINE")
-	await(t, "the hub raises an alarm", func() bool {
-		return strings.Contains(activeAlarms(t, atHub), "SITE_WARNING database plant_ship7 (HOST_OFFLINE)")
+	awaitBoth("alarms", "HOST_OFFLINE")
+	await(t, "the hub raises one alarm for both databases", func() bool {
+		raised := activeAlarms(t, atHub)
+		return strings.Contains(raised, "SITE_WARNING database ") && strings.Count(raised, "_ship7 (HOST_OFFLINE)") == 1
 	})
 	if out := statusAndMetrics(t, hub); !strings.Contains(out, `health="warning"`) {
 		t.Errorf("the metrics lack the site's health: %s", out)

@@ -44,7 +44,7 @@ type Host interface {
 	// URLs returns the value for HandshakeResponse.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
-	RecordHandshake(replication.HandshakeRequest)
+	RecordHandshake(account string, r replication.HandshakeRequest)
 	// RecordDelivery records a delivery that has succeeded, and the size of its compressed body.
 	RecordDelivery(r replication.DeliveryRequest, bytes int)
 	// RecordRefusal records a request whose retries will also fail.
@@ -218,7 +218,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 		return nil, err
 	}
 
-	h.host.RecordHandshake(req)
+	h.host.RecordHandshake(s.User, req)
 	if !req.NoRemovals { // such a source drops and renames nothing here
 		h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
 	}
@@ -323,7 +323,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 		return nil
 	}
 	if slices.Contains(view.DroppedNames, name) {
-		h.host.RecordHandshake(*req) // so that tnode restore can see the waiting stream
+		h.host.RecordHandshake(s.User, *req) // so that tnode restore can see the waiting stream
 		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; "+
 			"otherwise run ALTER DATABASE %s REPLICATE 0 at the source", name, req.SourceDatabase())
 	}

@@ -35,10 +35,10 @@ type fakeSink struct {
 	created []meta.Options
 }
 
-func (s *fakeSink) View() *meta.View                              { return &s.view }
-func (*fakeSink) RecordDelivery(replication.DeliveryRequest, int) {}
-func (*fakeSink) RecordRefusal(string, pipes.Refusal)             {}
-func (*fakeSink) RecordHandshake(replication.HandshakeRequest)    {}
+func (s *fakeSink) View() *meta.View                                   { return &s.view }
+func (*fakeSink) RecordDelivery(replication.DeliveryRequest, int)      {}
+func (*fakeSink) RecordRefusal(string, pipes.Refusal)                  {}
+func (*fakeSink) RecordHandshake(string, replication.HandshakeRequest) {}
 
 func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view, nil }
 func (*fakeSink) Now() time.Time                                { return time.Now() }
