@@ -43,8 +43,8 @@ func (s *Server) announceAlerting(ctx context.Context) {
 
 // testAlerts serves peer.CallAlertTest.
 func (s *Server) testAlerts(ctx context.Context, from peer.Remote, _ []byte) ([]byte, error) {
-	if keys, enrolled := s.store.VotesKeys(from.Cluster); !enrolled || !keys.Has(from.Proved) {
-		return nil, errors.New("this cluster is not enrolled: run tnode status")
+	if err := s.checkEnrolled(from); err != nil {
+		return nil, err
 	}
 	if !s.alertTests.allow(time.Now()) {
 		return nil, errors.New("it has sent too many test messages: try again in a minute")
@@ -55,6 +55,14 @@ func (s *Server) testAlerts(ctx context.Context, from peer.Remote, _ []byte) ([]
 		return nil, err
 	}
 	return json.Marshal(results)
+}
+
+// checkEnrolled returns an error unless the caller has proved a key of an enrolled cluster.
+func (s *Server) checkEnrolled(from peer.Remote) error {
+	if keys, enrolled := s.store.VotesKeys(from.Cluster); !enrolled || !keys.Has(from.Proved) {
+		return errors.New("this cluster is not enrolled: run tnode status")
+	}
+	return nil
 }
 
 // A testLimit is the rate limit of testAlerts. It is safe for concurrent use.

@@ -146,6 +146,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 
 	s.net.HandleAll(peer.CallLookup, s.lookup)
 	s.net.HandleAll(peer.CallClock, peer.AnswerClock)
+	s.net.HandleAll(peer.CallSighting, s.sighting)
 	if s.Alerts != nil {
 		s.net.HandleAll(peer.CallAlertTest, s.testAlerts)
 		defer loop.Go(ctx, s.announceAlerting)()

@@ -335,6 +335,20 @@ func (s *Store) MarkAlive(r peer.Remote, now time.Time) {
 	}
 }
 
+// LastContact returns when this process last heard from a host of cluster c, or zero if it has not.
+func (s *Store) LastContact(c id.Cluster, host id.UUID) time.Time {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if k := s.mu.clusters[c]; k != nil {
+		for _, m := range k.hosts {
+			if m.UUID == host {
+				return m.lastContact
+			}
+		}
+	}
+	return time.Time{}
+}
+
 // Clusters returns the hosts of all known clusters.
 func (s *Store) Clusters() map[id.Cluster]map[id.Host]KnownHost {
 	s.mu.RLock()

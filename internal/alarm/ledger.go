@@ -189,6 +189,12 @@ func (l *Ledger) RetryPending() bool {
 	return false
 }
 
+// IsNotified reports whether the last notification about a said that it is raised.
+func (l *Ledger) IsNotified(a Alarm) bool {
+	entry := l.entries[alarmKey{a.Code, a.Object}]
+	return entry != nil && entry.notified
+}
+
 // Notified returns the notified alarms, for the next master. The result is never nil.
 func (l *Ledger) Notified() []Notified {
 	list := []Notified{}

@@ -178,6 +178,15 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 			local = append(local, a)
 		}
 	}
+
+	// A cut link has not ended just because the host behind it has failed too.
+	for _, a := range active {
+		wasCutLink := a.Code == alarm.HostOffline && c.localLedger.IsNotified(a)
+		if a.ReplacesNoMaster || wasCutLink {
+			local = append(local, a)
+		}
+	}
+
 	// The findings of a host vanish when it stops reporting, which does not mean that its path works.
 	for _, sent := range c.localLedger.Notified() {
 		silent := leaderless || hasAlarm(active, sent.Object, alarm.HostOffline, alarm.HostDown)

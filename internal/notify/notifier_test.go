@@ -346,3 +346,30 @@ func TestValueAlertCannotImitateCluster(t *testing.T) {
 		}
 	}
 }
+
+// A host behind a cut link sends its alarm itself. If the master then fails, that alarm has not cleared.
+func TestCutLinkIsSentWithoutLeader(t *testing.T) {
+	command, received := writeAlertScript(t, `echo "$ALERT_STATE $ALERT_CODE" >>"$out"`)
+	synctest.Test(t, func(t *testing.T) {
+		p := &notifierPair{}
+		p.start(t, 2, t.TempDir(), command)
+		expect := func(want string) {
+			t.Helper()
+			<-time.After(time.Minute)
+			if got := received(); got != want {
+				t.Fatalf("received %q, want %q", got, want)
+			}
+		}
+
+		p.set(0, alarm.HostOffline)
+		expect("")
+		p.Lock()
+		p.alarms[0].ReplacesNoMaster = true
+		p.Unlock()
+		expect("raised HOST_OFFLINE")
+		p.set(0, alarm.HostOffline)
+		expect("raised HOST_OFFLINE")
+		p.set(2)
+		expect("raised HOST_OFFLINE\ncleared HOST_OFFLINE")
+	})
+}

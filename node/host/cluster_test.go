@@ -378,6 +378,10 @@ func (h *testHost) Call(ctx context.Context, to id.UUID, method string, req []by
 	return h.call(ctx, other, method, req, peer.Remote{Cluster: 1})
 }
 
+func (*testHost) CallArbitrator(context.Context, id.UUID, string, []byte) ([]byte, error) {
+	return nil, peer.ErrNoMethod
+}
+
 func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, _ peer.Secret, method string, req []byte) ([]byte, error) {
 	if addr == addrW && method == peer.CallLookup && h.reachesArbitrator(id.UUID{}) {
 		return h.cluster.lookup(req)

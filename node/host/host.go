@@ -104,6 +104,7 @@ func (c Config) Check() error {
 type Net interface {
 	Call(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 	CallPinned(ctx context.Context, addr string, pin id.UUID, admission peer.Secret, method string, req []byte) ([]byte, error)
+	CallArbitrator(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 	Handle(method string, h peer.Handler)
 	HandleAll(method string, h peer.OpenHandler)
 	SetIdentity(self peer.Identity)
@@ -184,6 +185,7 @@ type Spec struct {
 //	locateHosts                   finds hosts that have moved       memberEndPoints
 //	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds, successor
 //	probeDisconnected             finds why a dnode is offline      probed
+//	watchCutLink                  asks the arbitrator about a host  sighting
 //	watchClientPorts              probes the others' client ports   closedPorts
 //	collectWatermarks             dates the replicas' contents      watermarks
 //	findLeaders, watchLeaders     cancel calls to former leaders    inflight, as do the calls themselves
@@ -226,6 +228,7 @@ type Host struct {
 	memberEndPoints atomic.Pointer[[]string]                     // endpoints of other members, from the arbitrator
 	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View
 	probed          atomic.Pointer[map[probeTarget]plan.Unready] // probe results for disconnected dnodes
+	sighting        atomic.Pointer[peer.Sighting]                // the arbitrator's news of the other host of a pair, or nil
 	closedPorts     atomic.Pointer[map[id.UUID]string]           // for core.HostHealth.ClosedPorts
 	successor       atomic.Pointer[string]                       // the endpoint of a cluster that has replaced this one, or nil
 	foreignHosts    ttlMap[string, status.ForeignHost]           // answers from firstEp and secondEp that named another cluster
@@ -306,6 +309,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.locateHosts,
 		h.watchForeignHosts,
 		h.probeDisconnected,
+		h.watchCutLink,
 		h.watchClientPorts,
 		h.watchLeaders,
 		h.endNeedlessWaits,

@@ -25,6 +25,7 @@ import (
 //	Stale                  a peer's data directory was restored or cloned
 //	Gone                   gossip has lost a peer, or its port refuses connections (peers.go)
 //	Probed                 what answers at the address of a disconnected peer (probe.go)
+//	Sighting               the arbitrator still hears the other host (cutlink.go)
 //	ForeignHosts, Claims   signs of a second cluster (otherclusters.go)
 func (h *Host) Overview() status.Overview {
 	now, v := time.Now(), h.View()
@@ -41,6 +42,9 @@ func (h *Host) Overview() status.Overview {
 	}
 	if addr := h.successor.Load(); addr != nil {
 		in.Successor = *addr
+	}
+	if seen := h.sighting.Load(); seen != nil {
+		in.Sighting = *seen
 	}
 	if reply := h.lastReply.Load(); reply != nil {
 		in.OwnUnready = reply.response.Unready

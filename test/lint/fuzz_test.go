@@ -59,6 +59,7 @@ var notFuzzed = map[string]string{
 	"node.memTotal":                                     fromSystem,
 	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
 	"node/health/alerts.Sender.testArbitrator":          plainJSON,
+	"arbitrator.Server.sighting":                        "encoding/json decodes a request of an authenticated host",
 	"cmd/tnode.clusterAlerts.Test":                      plainJSON,
 	"node/health/status.Setup.alerts":                   "a time that tnode alerts has formatted",
 	"cli/doctor.call":                                   plainJSON,

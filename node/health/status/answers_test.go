@@ -167,7 +167,8 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%s: may stop %q, warning %q; want %q and %q", c.name, got, first.Code, c.mayStop, c.warning)
 		}
 		fmt.Fprintf(&out, "# %s\n%q\n%q\n%q\n", c.name, h.Serving, h.Data, h.SwitchOff)
-		fmt.Fprintf(&out, "safe 1: %q\nwarning: %q\n\n", o.Verdicts()[0].Reasons, first)
+		fmt.Fprintf(&out, "safe 1: %q\n", o.Verdicts()[0].Reasons)
+		fmt.Fprintf(&out, "warning: {%q %q %q %q %q}\n\n", first.Code, first.Object, first.Description, first.Action, first.Title)
 	}
 	golden.Check(t, "health.golden", []byte(out.String()))
 }

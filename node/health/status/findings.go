@@ -68,6 +68,7 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findNoFailover(out, add)
 	o.findCertificates(add) // afterwards, because it does not explain a NO_FAILOVER
 	settled.noteMissingCopy(out)
+	settled.markCutLink(out)
 	adviseFullDisk(out)
 	adviseDiverged(out)
 	o.addTitles(out)
@@ -171,6 +172,8 @@ func (o Overview) findHosts(add addFinding) {
 				alarm.AlignSettings+": "+d.Detail)
 		case d.Learner && d.Status == DnodeOffline && !here:
 			add(alarm.SpareUnavailable, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
+		case o.isBehindCutLink(d):
+			add(alarm.HostOffline, object, o.describeCutLink(d), adviseCutLink)
 		case d.Status == DnodeOffline && !here:
 			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case d.reports(alarm.ClockSkew): // its own finding has the better remedy
@@ -181,6 +184,9 @@ func (o Overview) findHosts(add addFinding) {
 			}
 			add(alarm.ClockSkew, object, fmt.Sprintf("its clock is more than %v %s that of dnode %d", maxClockSkew, direction, o.Self),
 				"check time synchronization (NTP) on both hosts: NOW returns a different time on each")
+		}
+		if o.isBehindCutLink(d) {
+			add = add.withAction(adviseCutLink) // also for HOST_DOWN
 		}
 		if o.isMissed(d) {
 			add(alarm.HostDown, object, d.EndPoint+" has been offline for longer than a reboot takes: its replicas lack the new rows",
@@ -255,7 +261,7 @@ func (o Overview) findForeignHosts(add addFinding) {
 // findLeaderless checks for groups without a leader.
 func (o Overview) findLeaderless(add addFinding) {
 	objects := o.alarmObjects(GroupRow.lacksLeader)
-	if len(objects) == 0 {
+	if len(objects) == 0 || slices.ContainsFunc(o.Dnodes, o.servesBehindCutLink) {
 		return
 	}
 	if slices.ContainsFunc(o.ForeignHosts, o.replacesDnode) { // after tnode recover, both clusters would serve

@@ -371,3 +371,48 @@ func TestFailingFeaturesNameTheFullDisk(t *testing.T) {
 		}
 	}
 }
+
+// The page for a missing master stays unless the arbitrator vouches for the other host in every group.
+func TestCutLink(t *testing.T) {
+	const link = "HOST_OFFLINE the link between dnode 1 (a:6030) and dnode 2 (b:6030) is cut, but both reach the arbitrator"
+	const offline, page = "HOST_OFFLINE b:6030 is offline", "NO_MASTER no master"
+	all := []id.Group{id.Mnode, 2}
+	for name, c := range map[string]struct {
+		leads    bool
+		sighting peer.Sighting
+		want     []string
+		sends    bool
+	}{
+		"the other host serves": {
+			sighting: peer.Sighting{Heard: true, Leads: all},
+			want:     []string{link + ": dnode 2 serves, so only the clients of this host, dnode 1, are affected"},
+			sends:    true,
+		},
+		"this host serves": {
+			leads:    true,
+			sighting: peer.Sighting{Heard: true},
+			want:     []string{link + ": dnode 1 serves, so only the clients of dnode 2 are affected", "ASYNC", "ASYNC"},
+		},
+		"a vgroup has no master":       {sighting: peer.Sighting{Heard: true, Leads: all[:1]}, want: []string{link, page}},
+		"the other host has just died": {sighting: peer.Sighting{Leads: all}, want: []string{offline, page}},
+		"a silent or old arbitrator":   {want: []string{offline, page}},
+	} {
+		o := healthy()
+		o.otherDies()
+		if !c.leads {
+			o.noMaster()
+		}
+		o.sighting = c.sighting
+
+		if advisesLink := o.actionOf(alarm.HostDown) == adviseCutLink; advisesLink != c.sighting.Heard {
+			t.Errorf("%s: HOST_DOWN advises %q", name, o.actionOf(alarm.HostDown))
+		}
+		found := slices.DeleteFunc(o.Findings(), func(f alarm.Finding) bool { return f.Code == alarm.HostDown })
+		matches := func(f alarm.Finding, want string) bool {
+			return strings.HasPrefix(string(f.Code)+" "+f.Description, want)
+		}
+		if !slices.EqualFunc(found, c.want, matches) || found[0].ReplacesNoMaster != c.sends {
+			t.Errorf("%s: got %+v, want %q", name, found, c.want)
+		}
+	}
+}

@@ -48,6 +48,7 @@ type Overview struct {
 	// Horizons covers the replicas of this host that have no master. It is set by the caller of Build, too.
 	Horizons Horizons
 
+	sighting  peer.Sighting // see Inputs
 	recent    []plan.Report // of the online hosts, unless they are late
 	newGroups []id.Group    // too young for the reports to cover them
 }
@@ -172,6 +173,7 @@ type Inputs struct {
 	// This host's own observations of other machines.
 	Links         []peer.Link
 	ArbitratorErr error         // result of the last lookup call to the arbitrator
+	Sighting      peer.Sighting // of the other host of a pair, while this host does not hear it
 	ForeignHosts  []ForeignHost // as in Overview
 	Successor     string        // as in Overview
 	Claims        []netip.Addr  // as in Overview; Build sorts it in place
@@ -193,7 +195,7 @@ func Build(in *Inputs) Overview {
 	v, hosts, links := in.View, in.hostStatuses(), NewLinks(in.Links)
 	o := Overview{
 		View: v, Self: in.Self, Master: in.Master, Rebuilding: in.Rebuilding,
-		ForeignHosts: in.ForeignHosts, Successor: in.Successor, Claims: in.Claims,
+		ForeignHosts: in.ForeignHosts, Successor: in.Successor, Claims: in.Claims, sighting: in.Sighting,
 	}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
 

@@ -128,6 +128,8 @@ func (o Overview) departure(d DnodeRow) string {
 	switch {
 	case o.View.Drained(d.ID):
 		return "for maintenance"
+	case o.isBehindCutLink(d):
+		return "behind a cut link"
 	case d.ShutDown:
 		return "after a clean shutdown"
 	}
