@@ -286,6 +286,17 @@ func (n *Node) buildServices() error {
 		Command: func(v *meta.View) (string, error) { return n.resolver.AlertCommand(v, c.ConfigDir) },
 		Outbox:  n.services.Alarms.NextAlert,
 	})
+	n.blackouts = alerts.NewBlackouts(alerts.BlackoutConfig{
+		Host:    n.host,
+		Call:    n.net.Call,
+		Now:     func() (time.Time, bool) { return n.clock.Now(), n.clockGuard.Excess() == 0 },
+		HasSent: n.alerts.HasSent,
+		Unclean: n.lastExit.Unclean,
+		DataDir: c.DataDir,
+		Log:     n.log,
+	})
+	n.alerts.Past = n.blackouts.Reports
+	n.net.Handle(alerts.MethodLastService.Serve(n.blackouts.Serve))
 	return n.buildHTTPServer(memoryBytes)
 }
 

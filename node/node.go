@@ -116,6 +116,7 @@ type Node struct {
 	senders     *senders.Table
 	alarms      *alerts.Monitor
 	alerts      *alerts.Sender
+	blackouts   *alerts.Blackouts
 	net         *peer.Net // connections to other hosts and the arbitrator
 	addressBook *addressbook.Book
 	gossip      *hints.Gossip
@@ -386,6 +387,7 @@ func (n *Node) start() error {
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.Run)
 	n.components.start("notifier", n.alerts.Run)
+	n.components.start("blackouts", n.blackouts.Run)
 	n.components.start("http", n.runHTTP)
 	n.components.start("scheduled backups", n.schedule.Run)
 	if n.config.ServiceAddress != "" {

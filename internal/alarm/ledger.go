@@ -135,8 +135,8 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 	for key, entry := range l.entries {
 		switch {
 		case active[key]:
-		case !entry.notified:
-			// The alarm ended before it was notified, so its end needs no notification either.
+		case !entry.notified, Past.In(entry.Finding):
+			// No notification has said that the alarm is active, so its end needs none either.
 			delete(l.entries, key)
 		case entry.clearedAt.IsZero():
 			entry.clearedAt, entry.due, entry.backoff = now, time.Time{}, 0

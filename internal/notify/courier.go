@@ -63,6 +63,8 @@ type courier struct {
 	stop   func() // owned by Notifier.Run
 
 	notified atomic.Pointer[[]alarm.Notified] // snapshot of clusterLedger; nil unless the target gets those alerts
+	// notifiedLocally is the same for localLedger.
+	notifiedLocally atomic.Pointer[[]alarm.Notified]
 
 	mu          sync.Mutex
 	unreachable error
@@ -149,6 +151,7 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 		return attempted
 	}
 	c.notified.Store(new(c.clusterLedger.Notified()))
+	c.notifiedLocally.Store(new(c.localLedger.Notified()))
 	return c.sendNext(ctx, &c.localLedger, c.localAlarms(duty, active)) || attempted
 }
 
@@ -162,7 +165,7 @@ func (d Duty) isPathFailure(a alarm.Alarm) bool {
 }
 
 // localAlarms returns the alarms that cannot be left to the leader: those that explain why there is
-// none, and the failures of other paths.
+// none, the failures of other paths, and this host's reports of ended faults.
 func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Alarm) {
 	leaderless := duty.Leader == ""
 	for _, a := range active {
@@ -177,6 +180,10 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 		if include {
 			local = append(local, a)
 		}
+	}
+
+	if c.n.Past != nil {
+		local = append(local, c.n.Past()...)
 	}
 
 	// A cut link has not ended just because the host behind it has failed too.

@@ -21,7 +21,7 @@ const (
 
 // message is one alert. Scripts and webhooks depend on its JSON names.
 type message struct {
-	State       string    `json:"state"` // raised, cleared or test; for an alarm on values also gone, retired or dropped
+	State       string    `json:"state"` // raised, cleared, ended or test; for an alarm on values also gone, retired or dropped
 	Code        string    `json:"code"`
 	Object      string    `json:"object"`
 	Level       string    `json:"level"`
@@ -54,6 +54,9 @@ func newMessage(changes []alarm.Change, from Duty) message {
 		if from.HelpURL != "" {
 			m.Help = from.HelpURL + c.Code.Topic()
 		}
+	}
+	if alarm.Past.In(c.Finding) {
+		m.State = "ended"
 	}
 	return m.withSubject(fmt.Sprintf("%s %s (%s)", m.Code, Sanitize(joinNames(changes, alarm.Change.Headline)), m.Level))
 }

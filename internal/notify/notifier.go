@@ -50,6 +50,7 @@ type Notifier struct {
 	Dir          string                   // the data directory
 	Targets      func() ([]Target, error) // any targets are used even if there is an error
 	Alarms       func() []alarm.Alarm     // returns the active alarms
+	Past         func() []alarm.Alarm     // if set, returns reports of ended faults, until HasSent confirms them
 	Outbox       Outbox                   // nil for an arbitrator
 	Duty         func() Duty
 	Serving      func() bool   // reports whether heartbeat URLs should be called
@@ -111,6 +112,21 @@ func (n *Notifier) reconcile(ctx context.Context) {
 		next.couriers = append(next.couriers, c)
 	}
 	n.state.Store(&next)
+}
+
+// HasSent reports whether every target for the cluster's alerts has got a, which is an element of Past.
+func (n *Notifier) HasSent(a alarm.Alarm) bool {
+	r := n.state.Load()
+	if r == nil || r.err != nil {
+		return false
+	}
+
+	isReport := func(sent alarm.Notified) bool { return sent.Code == a.Code && sent.Object == a.Object }
+	return !slices.ContainsFunc(r.couriers, func(c *courier) bool {
+		sent := c.notifiedLocally.Load()
+		hasReport := sent != nil && slices.ContainsFunc(*sent, isReport)
+		return c.target.GetsAlerts() && !hasReport
+	})
 }
 
 // Notified returns the alarms that all targets have been notified of, for the next leader. It returns

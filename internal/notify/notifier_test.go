@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -371,5 +372,42 @@ func TestCutLinkIsSentWithoutLeader(t *testing.T) {
 		expect("raised HOST_OFFLINE")
 		p.set(2)
 		expect("raised HOST_OFFLINE\ncleared HOST_OFFLINE")
+	})
+}
+
+// The report of an ended fault is retried until it arrives, and no message follows it.
+func TestPastFaultIsSentOnce(t *testing.T) {
+	command, received := writeAlertScript(t, `[ -e "$out.up" ] && echo "$ALERT_SUBJECT" >>"$out"`)
+	synctest.Test(t, func(t *testing.T) {
+		report := alarm.Alarm{Finding: alarm.Finding{Code: alarm.Blackout, Object: "cluster"}, Level: alarm.Warning}
+		var withdrawn atomic.Bool
+		n := &Notifier{
+			Dir:     t.TempDir(),
+			Log:     slog.New(slog.DiscardHandler),
+			Alarms:  func() []alarm.Alarm { return nil },
+			Targets: func() ([]Target, error) { return []Target{{Command: string(command)}}, nil },
+			Duty:    func() Duty { return Duty{Self: "dnode 2", Leader: "dnode 1"} },
+			Past: func() []alarm.Alarm {
+				if withdrawn.Load() {
+					return nil
+				}
+				return []alarm.Alarm{report}
+			},
+		}
+		defer loop.Go(t.Context(), func(ctx context.Context) { _ = n.Run(ctx) })()
+		<-time.After(time.Minute)
+		if n.HasSent(report) {
+			t.Fatal("the report counts as sent, although the target fails")
+		}
+
+		if err := os.WriteFile(filepath.Join(filepath.Dir(string(command)), "received.up"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(10 * time.Minute)
+		withdrawn.Store(n.HasSent(report))
+		<-time.After(time.Minute)
+		if got := received(); !withdrawn.Load() || got != "ended: BLACKOUT cluster (warning)" {
+			t.Errorf("received %q; counts as sent: %v", got, withdrawn.Load())
+		}
 	})
 }

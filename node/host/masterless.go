@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -180,6 +181,12 @@ func (h *Host) Horizons() map[id.Group]hlc.Timestamp {
 		}
 	}
 	return horizons
+}
+
+// LastMaster returns the last time at which this host saw a master of the metadata, also before its start, or
+// zero. After a power cut the time is too early by the writes that the kernel had not flushed.
+func (h *Host) LastMaster() hlc.Timestamp {
+	return h.watermarks.CompleteUntil(id.Mnode, math.MaxUint64)
 }
 
 // isMasterless reports whether the local replica of g has known no leader for longer than a failover takes.

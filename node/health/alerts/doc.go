@@ -1,8 +1,9 @@
-// Package alerts informs the operator of problems. It has three background tasks, each of which
+// Package alerts informs the operator of problems. It has four background tasks, each of which
 // package node runs in its own goroutine:
 //
 //   - The [Monitor] raises and clears alarms.
 //   - The [Sender] sends their alerts, with package internal/notify.
+//   - [Blackouts] reports afterwards that no host was running.
 //   - The [LagTracker] warns at shutdown if this host must be started first.
 //
 // A finding is a problem seen in one check, and an alarm is a finding that has lasted long enough.

@@ -29,8 +29,9 @@ const (
 // machineState is the ID of a boot of the machine, and the number of OOM kills since then.
 type machineState struct{ bootID, oomKills string }
 
-// An Exit describes how a process has ended. It is zero after an orderly stop or a kill -9.
+// An Exit describes how a process has ended. It is zero after an orderly stop.
 type Exit struct {
+	Unclean   bool // there was no orderly stop, for whatever reason, including a kill -9
 	Crashed   bool // it has panicked, or was killed for lack of memory
 	LostPower bool // the machine has restarted without an orderly stop, and no process has called ForgetPowerCut since
 }
@@ -45,6 +46,7 @@ func WatchCrashes(dataDir string) (Exit, error) {
 	content, err := os.ReadFile(path)
 	if !errors.Is(err, fs.ErrNotExist) { // a file that cannot be read counts as empty
 		previous = parseExit(string(content), now)
+		previous.Unclean = true
 	}
 
 	mark := ""

@@ -28,7 +28,7 @@ func TestParseExit(t *testing.T) {
 func TestOnlyOrderlyStopLeavesNoEvidence(t *testing.T) {
 	dir := t.TempDir()
 	for _, start := range []string{"first start", "after a kill"} {
-		if got, err := WatchCrashes(dir); got.LostPower || err != nil {
+		if got, err := WatchCrashes(dir); got.LostPower || got.Unclean != (start == "after a kill") || err != nil {
 			t.Errorf("%s: got %+v, %v", start, got, err)
 		}
 	}
