@@ -41,10 +41,16 @@ func (s *Server) SetFilter(filter func(message string) *smtp.SMTPError) {
 // TLS and login.
 func Start(t *testing.T, mode string) *Server {
 	t.Helper()
+	return StartAt(t, mode, "127.0.0.1")
+}
+
+// StartAt is like Start, but listens at another IP address, which the certificate does not cover.
+func StartAt(t *testing.T, mode, ip string) *Server {
+	t.Helper()
 	web := httptest.NewTLSServer(nil) // supplies a certificate for 127.0.0.1
 	web.Close()
 	config := &tls.Config{Certificates: web.TLS.Certificates, MinVersion: tls.VersionTLS12}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", ip+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,12 +70,19 @@ func Start(t *testing.T, mode string) *Server {
 	return s
 }
 
-// Count returns the number of received messages that contain text.
-func (s *Server) Count(text string) (n int) {
+// Messages returns the received messages with their headers, the oldest first.
+func (s *Server) Messages() (list []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, m := range s.mail {
-		m = strings.NewReplacer("=\r\n", "", "=3D", "=").Replace(m) // the body is quoted-printable
+		list = append(list, strings.NewReplacer("=\r\n", "", "=3D", "=").Replace(m)) // the body is quoted-printable
+	}
+	return list
+}
+
+// Count returns the number of received messages that contain text.
+func (s *Server) Count(text string) (n int) {
+	for _, m := range s.Messages() {
 		if strings.Contains(m, text) {
 			n++
 		}

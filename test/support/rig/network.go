@@ -84,6 +84,9 @@ func (r *Rig) Namespace(name string) string { return r.net.namespace(name) }
 // Address returns the IP address of a machine.
 func (r *Rig) Address(name string) string { return r.net.address(name) }
 
+// ClientAddress returns the IP address at which the machines reach the calling process.
+func (r *Rig) ClientAddress() string { return r.net.address(clientName) }
+
 // ServiceAddress returns the virtual IP address of Options.ServiceAddress.
 func (r *Rig) ServiceAddress() string { return fmt.Sprintf("10.77.%d.50", r.net.number) }
 

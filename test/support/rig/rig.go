@@ -166,6 +166,9 @@ const dataName = "data"
 
 func (r *Rig) data(name string) string { return filepath.Join(r.dir, name) }
 
+// DataDir returns a machine's data directory.
+func (r *Rig) DataDir(name string) string { return filepath.Join(r.data(name), dataName) }
+
 // LogDir returns a data host's logDir.
 func (r *Rig) LogDir(name string) string {
 	if r.logsOnDisk {
