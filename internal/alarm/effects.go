@@ -1,6 +1,9 @@
 package alarm
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // This file has the one rule by which people get a single alarm for a single fault: an alarm is left out
 // while its cause is raised. The rule applies to the status and to notifications. Metrics, SHOW ALARMS
@@ -42,4 +45,36 @@ func WithoutEffects(raised []Alarm) []Alarm {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(raised), func(a Alarm) bool { return a.Code.hasCauseIn(codes) })
+}
+
+// withFullDisk names a full disk in the findings of the features that store their results as rows. They fail
+// until their next retry, so a disk counts for as long as the Board remembers it in tracked. Their own remedy
+// stays as the second step, because they may also fail for another reason.
+func (b *Board) withFullDisk(f Finding, tracked map[alarmKey]*trackedFinding) Finding {
+	if f.Code != RollupFailing && f.Code != ValueAlarmFailing {
+		return f
+	}
+
+	var disks []*trackedFinding
+	for key, s := range tracked {
+		if key.code == DiskFull && mayBeCause(key.object) {
+			disks = append(disks, s)
+		}
+	}
+	if len(disks) == 0 {
+		return f
+	}
+
+	latest := slices.MaxFunc(disks, func(x, y *trackedFinding) int {
+		return cmp.Or(x.seenAt.Compare(y.seenAt), cmp.Compare(y.finding.Object, x.finding.Object))
+	})
+	disk := latest.finding
+	if latest.seenAt.Before(b.steppedAt) {
+		f.Description = "the disk of " + disk.Object + " was full until just now, and " + f.Description
+		f.Action = "wait a minute for its retry. If this alarm remains, " + f.Action
+		return f
+	}
+	f.Description = "the disk of " + disk.Object + " is full, and " + f.Description
+	f.Action = "on " + disk.Object + ", " + disk.Action + ". If this alarm outlasts DISK_FULL, " + f.Action
+	return f
 }

@@ -115,6 +115,29 @@ func TestIntermittentAlarmIsNotifiedOnlyWhileTrue(t *testing.T) {
 	}
 }
 
+func TestFailingFeaturesNameTheFullDisk(t *testing.T) {
+	full := Finding{Code: DiskFull, Object: "dnode 2", Action: "free space"}
+	for _, code := range []Code{RollupFailing, ValueAlarmFailing} {
+		failing := Finding{Code: code, Object: "x", Description: "it fails", Action: "see its error"}
+		var b Board
+		now := time.Unix(1000, 0)
+		after := func(seconds int, found ...Finding) string {
+			for range seconds {
+				now = now.Add(time.Second)
+				b.Step(now, append(found, failing))
+			}
+			raised := b.Raised()
+			last := raised[len(raised)-1]
+			return last.Description + ": " + last.Action
+		}
+
+		want(t, after(15), "it fails: see its error")
+		want(t, after(2, full), "the disk of dnode 2 is full, and it fails: on dnode 2, free space. If this alarm outlasts DISK_FULL, see its error")
+		want(t, after(15), "the disk of dnode 2 was full until just now, and it fails: wait a minute for its retry. If this alarm remains, see its error")
+		want(t, after(30), "it fails: see its error")
+	}
+}
+
 // SHOW STREAMS lists rollups, so no alarm may call a pipe a stream.
 func TestPipeAlarmsNameThePipe(t *testing.T) {
 	for _, k := range kinds {

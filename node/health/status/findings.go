@@ -69,7 +69,6 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findCertificates(add) // afterwards, because it does not explain a NO_FAILOVER
 	settled.noteMissingCopy(out)
 	settled.markCutLink(out)
-	adviseFullDisk(out)
 	adviseDiverged(out)
 	o.addTitles(out)
 	return out
@@ -91,23 +90,6 @@ func (o Overview) noteMissingCopy(found []alarm.Finding) {
 	for i, f := range found {
 		if f.Explains(alarm.Async) {
 			found[i].Description += note
-		}
-	}
-}
-
-// adviseFullDisk names a full disk in the findings of the features that store their results as rows. Their
-// own remedy stays as the second step, because they may also fail for another reason.
-func adviseFullDisk(found []alarm.Finding) {
-	at := slices.IndexFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.DiskFull && f.Object != ObjectName(0) })
-	if at < 0 {
-		return
-	}
-
-	disk := found[at]
-	for i, f := range found {
-		if f.Code == alarm.RollupFailing || f.Code == alarm.ValueAlarmFailing {
-			found[i].Description = "the disk of " + disk.Object + " is full, and " + f.Description
-			found[i].Action = "on " + disk.Object + ", " + disk.Action + ". If this alarm outlasts DISK_FULL, " + f.Action
 		}
 	}
 }

@@ -352,26 +352,6 @@ func TestReplicaThatIsNotReplacedPromisesNoCopy(t *testing.T) {
 	}
 }
 
-func TestFailingFeaturesNameTheFullDisk(t *testing.T) {
-	for _, code := range []alarm.Code{alarm.RollupFailing, alarm.ValueAlarmFailing} {
-		o := healthy()
-		o.Dnodes[0].Findings = []alarm.Finding{{Code: code, Description: "it fails", Action: "see its error"}}
-		if got := o.actionOf(code); got != "see its error" {
-			t.Errorf("%s with free space advises %q", code, got)
-		}
-
-		o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskFull, Object: "dnode 2", Action: "free space"}}
-		want := alarm.Finding{
-			Code:        code,
-			Description: "the disk of dnode 2 is full, and it fails",
-			Action:      "on dnode 2, free space. If this alarm outlasts DISK_FULL, see its error",
-		}
-		if got := o.Findings(); !slices.Contains(got, want) {
-			t.Errorf("got %v, want %v", got, want)
-		}
-	}
-}
-
 // The page for a missing master stays unless the arbitrator vouches for the other host in every group.
 func TestCutLink(t *testing.T) {
 	const link = "HOST_OFFLINE the link between dnode 1 (a:6030) and dnode 2 (b:6030) is cut, but both reach the arbitrator"
