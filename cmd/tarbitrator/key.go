@@ -95,7 +95,7 @@ On one data host of each cluster, run as root:
 
   echo '%[3]s' | tnode settings arbitratorKey -
 
-To create a cluster, pass the key to tnode init --enrol-key - in the same way.
+To create or rebuild a cluster, pass the key to tnode init --enrol-key - in the same way.
 `, k.File, state, base64.StdEncoding.EncodeToString(k.Key[:]))
 			return err
 		},

@@ -63,6 +63,7 @@ func TestFromOtherReplication(t *testing.T) {
 
 	host.Run(t, next(), "removed")
 	a.Show(t, "SHOW PIPES").Want(t, 0)
+	b.Show(t, "SHOW PIPES").Want(t, 0)
 }
 
 func TestFromTiDB(t *testing.T) {
