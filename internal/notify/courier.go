@@ -287,6 +287,7 @@ func (c *courier) checkPath(ctx context.Context) {
 	c.recordProbe(ctx, err)
 	if err == nil && c.isUndelivered() && !c.retryPending() {
 		m := testMessage(c.n.Duty(), "alerts are delivered again; earlier ones may have been lost", "run "+c.n.Program+" status")
+		m.Subject += " are delivered again"
 		output, err := c.target.send(ctx, m)
 		c.afterSend(ctx, output, err)
 	}
