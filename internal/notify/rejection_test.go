@@ -282,7 +282,7 @@ func TestFailureEndsSoonAfterOutage(t *testing.T) {
 		if !alarmLasts {
 			b.active = nil
 			b.step()
-			b.expect("", "test: alerts from dnode 1")
+			b.expect("", "test: alerts from dnode 1 are delivered again")
 			continue
 		}
 		b.step()
