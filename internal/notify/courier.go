@@ -55,7 +55,8 @@ const (
 // Neither does a restart: an empty marker file records that state.
 //
 // An alert is dropped only on evidence that its content is at fault: it has failed, the receiver has then
-// accepted another message, and has next rejected both the alert and its short form.
+// accepted another message, has next rejected both the alert and its short form, and has at once accepted a test
+// message. Without the last step, a quota that admits one message would drop all others.
 type courier struct {
 	n      *Notifier
 	target Target
@@ -233,7 +234,7 @@ func (c *courier) sendAlert(ctx context.Context, m message, isRetry bool) error 
 	}
 
 	othersArrive := isRetry && !c.isUndelivered()
-	if isRejection(err) && othersArrive {
+	if isRejection(err) && othersArrive && c.acceptsTest(ctx) {
 		log.Error("alert dropped: the receiver rejects it, but accepts others", "err", err)
 		c.recordDrop(fmt.Sprintf("%s accepts other alerts, but not one about %s: %v", c.target.Name(), m.Code, err))
 		return nil
@@ -244,6 +245,13 @@ func (c *courier) sendAlert(ctx context.Context, m message, isRetry bool) error 
 		log.Info("alert sent")
 	}
 	return err
+}
+
+// acceptsTest reports whether the receiver accepts a message now.
+func (c *courier) acceptsTest(ctx context.Context) bool {
+	m := testMessage(c.n.Duty(), "an alert was rejected; this message checks whether others arrive", "run "+c.n.Program+" status")
+	_, err := c.target.send(ctx, m)
+	return err == nil
 }
 
 // afterSend records the outcome of a message from run. The first failure makes a check due, and the first

@@ -33,6 +33,7 @@ type bench struct {
 
 	mu       sync.Mutex
 	words    []string
+	quota    int // if positive, it fails everything after this many messages
 	requests int
 	subjects []string // of the accepted messages
 }
@@ -79,6 +80,10 @@ func (b *bench) accepts(subject, content string) bool {
 		return false
 	}
 	b.subjects = append(b.subjects, subject)
+	b.quota--
+	if b.quota == 0 {
+		b.words = []string{""}
+	}
 	return true
 }
 
@@ -183,7 +188,7 @@ func TestRejectedAlertIsSentInShortForm(t *testing.T) {
 }
 
 func TestRejectedAlertIsDroppedOnceAnotherArrives(t *testing.T) {
-	const report = "raised: ALERT_FAILS dropped alert (warning)"
+	const check, report = "test: alerts from dnode 1", "raised: ALERT_FAILS dropped alert (warning)"
 	forReplies(t, contentReplies, func(t *testing.T, reply string) {
 		b := newBench(t, reply, "raised: too_warm", "raised: NO_DATA")
 		b.queue("raised", "too_warm", "room=1")
@@ -196,7 +201,7 @@ func TestRejectedAlertIsDroppedOnceAnotherArrives(t *testing.T) {
 
 		b.queue("raised", "tank_full", "tank=1")
 		b.step()
-		b.expect(droppedAlert, "raised: tank_full tank=1", report, "cleared: too_warm room=1")
+		b.expect(droppedAlert, "raised: tank_full tank=1", check, report, "cleared: too_warm room=1")
 
 		_, err := b.n.Test(t.Context(), nil)
 		vtest.Must(t, err)
@@ -210,11 +215,32 @@ func TestRejectedAlertIsDroppedOnceAnotherArrives(t *testing.T) {
 		b.raise(alarm.DiskFull, "dnode 1")
 		b.step()
 		b.stepLater()
-		b.expect(droppedAlert, "raised: DISK_FULL dnode 1 (critical)", report)
+		b.expect(droppedAlert, "raised: DISK_FULL dnode 1 (critical)", check, report)
 
 		b.droppedAt = b.droppedAt.Add(-dropReportTime)
 		b.expect("")
 	})
+}
+
+// Some servers give the reply of a filter when their quota is used up.
+func TestQuotaDropsNothing(t *testing.T) {
+	b := newBench(t, "SMTP 554 5.2.0", "")
+	for _, name := range []string{"a", "b", "c"} {
+		b.queue("raised", name, "tank=1")
+	}
+	b.step()
+
+	for _, name := range []string{"a", "b"} {
+		b.mu.Lock()
+		b.words, b.quota = nil, 1
+		b.mu.Unlock()
+		b.stepLater()
+		b.stepLater()
+		b.expect("dnode 1", "raised: "+name+" tank=1")
+	}
+	b.repair()
+	b.stepLater()
+	b.expect("", "raised: c tank=1")
 }
 
 func TestReceiverThatFailsEverythingLosesNothing(t *testing.T) {

@@ -51,7 +51,7 @@ func TestRejectedAlertHoldsUpNoOther(t *testing.T) {
 	s.Hosts[0].AwaitLog("code=ALERT_FAILS")
 	s.write("tanks,tank=north level=97")
 	s.awaitPass()
-	s.expectSubjects("raised: tank_full tank=north")
+	s.expectSubjects("raised: tank_full tank=north", "test: alerts from dnode 1")
 	wait.Until(t, "the drop raises an alarm", func() bool { return slices.Contains(s.Column("SHOW ALARMS", "object"), "dropped alert") })
 }
 
