@@ -114,19 +114,25 @@ func (n *Notifier) reconcile(ctx context.Context) {
 	n.state.Store(&next)
 }
 
-// HasSent reports whether every target for the cluster's alerts has got a, which is an element of Past.
-func (n *Notifier) HasSent(a alarm.Alarm) bool {
+// HasSent reports whether some, and whether all, targets for the cluster's alerts have got a, which is an
+// element of Past. Without such targets, only all is true.
+func (n *Notifier) HasSent(a alarm.Alarm) (some, all bool) {
 	r := n.state.Load()
-	if r == nil || r.err != nil {
-		return false
+	if r == nil {
+		return false, false
 	}
 
+	all = r.err == nil
 	isReport := func(sent alarm.Notified) bool { return sent.Code == a.Code && sent.Object == a.Object }
-	return !slices.ContainsFunc(r.couriers, func(c *courier) bool {
+	for _, c := range r.couriers {
 		sent := c.notifiedLocally.Load()
-		hasReport := sent != nil && slices.ContainsFunc(*sent, isReport)
-		return c.target.GetsAlerts() && !hasReport
-	})
+		if sent != nil && slices.ContainsFunc(*sent, isReport) {
+			some = true
+		} else if c.target.GetsAlerts() {
+			all = false
+		}
+	}
+	return some, all
 }
 
 // Notified returns the alarms that all targets have been notified of, for the next leader. It returns
@@ -162,7 +168,8 @@ func (n *Notifier) Findings(machine string) (found []alarm.Finding) {
 		if drop := c.recentDrop(); drop != "" {
 			return append(found, alarm.Finding{
 				Code: alarm.AlertFails, Object: droppedAlert, Description: drop,
-				Action: "check the active alarms, correct the receiver's filter, and run " + n.Program + " alerts test",
+				Action: "the log names each dropped alert; check the active alarms, correct the receiver's filter, and run " +
+					n.Program + " alerts test",
 			})
 		}
 	}

@@ -396,7 +396,7 @@ func TestPastFaultIsSentOnce(t *testing.T) {
 		}
 		defer loop.Go(t.Context(), func(ctx context.Context) { _ = n.Run(ctx) })()
 		<-time.After(time.Minute)
-		if n.HasSent(report) {
+		if some, all := n.HasSent(report); some || all {
 			t.Fatal("the report counts as sent, although the target fails")
 		}
 
@@ -404,7 +404,8 @@ func TestPastFaultIsSentOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-time.After(10 * time.Minute)
-		withdrawn.Store(n.HasSent(report))
+		some, all := n.HasSent(report)
+		withdrawn.Store(some && all)
 		<-time.After(time.Minute)
 		if got := received(); !withdrawn.Load() || got != "ended: BLACKOUT cluster (warning)" {
 			t.Errorf("received %q; counts as sent: %v", got, withdrawn.Load())

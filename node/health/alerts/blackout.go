@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -34,7 +35,8 @@ import (
 //	both lose power, b returns first     b reports; a later learns that from b
 //
 // The file "blackouts" exists only from an unclean start until the report is sent or found needless. A restart,
-// or a mail server that returns late, therefore loses no report.
+// or a mail server that returns late, therefore loses no report. Once one target has a report, the others get it
+// only until the next restart. A revoked webhook would otherwise make each restart repeat it to all.
 
 // MethodLastService asks another host when it last had service.
 const MethodLastService rpc.Direct[rpc.None, LastService] = "alerts.last_service"
@@ -69,6 +71,8 @@ type blackout struct {
 	From        time.Time `json:"from"`
 	Until       time.Time `json:"until"`
 	Unconfirmed bool      `json:"unconfirmed,omitzero"` // Until is from a clock that has jumped ahead
+
+	delivered bool // one target has got the report, so it is no longer stored
 }
 
 // BlackoutHost is the interface of Blackouts to its host. *host.Host implements it.
@@ -85,7 +89,7 @@ type BlackoutConfig struct {
 	Host    BlackoutHost
 	Call    rpc.CallFunc
 	Now     func() (_ time.Time, confirmed bool) // the cluster's time
-	HasSent func(alarm.Alarm) bool               // see notify.Notifier.HasSent
+	HasSent func(alarm.Alarm) (some, all bool)   // see notify.Notifier.HasSent
 	Unclean bool                                 // the previous process did not stop in order
 	DataDir string
 	Log     *slog.Logger
@@ -102,7 +106,7 @@ type Blackouts struct {
 	// Run writes these.
 	servedAt atomic.Pointer[time.Time] // when this process first had service
 	reported atomic.Bool               // see LastService
-	report   atomic.Pointer[alarm.Alarm]
+	reports  atomic.Pointer[[]alarm.Alarm]
 }
 
 // NewBlackouts reads the unsent reports. Call it before the host runs, which overwrites the time of its last service.
@@ -125,8 +129,8 @@ func NewBlackouts(c BlackoutConfig) *Blackouts {
 
 // Reports implements notify.Notifier.Past.
 func (b *Blackouts) Reports() []alarm.Alarm {
-	if a := b.report.Load(); a != nil {
-		return []alarm.Alarm{*a}
+	if reports := b.reports.Load(); reports != nil {
+		return *reports
 	}
 	return nil
 }
@@ -160,19 +164,38 @@ func (b *Blackouts) Run(ctx context.Context) error {
 		b.config.Log.Warn("service is back after a blackout", "description", b.record.Unsent[len(b.record.Unsent)-1].alarm().Description)
 	}
 
-	for len(b.record.Unsent) > 0 && ctx.Err() == nil {
+	for range loop.NowAndEvery(ctx, CheckInterval) {
 		b.dateEnd()
-		report := b.record.Unsent[0].alarm()
-		b.report.Store(&report)
-		if loop.Tick(ctx, CheckInterval) == nil && b.config.HasSent(report) {
-			b.record.Unsent = b.record.Unsent[1:]
-			b.save()
+		b.offer()
+		if len(b.record.Unsent) == 0 {
+			break
 		}
 	}
-	b.report.Store(nil)
 
 	<-ctx.Done()
 	return nil
+}
+
+// offer updates the result of Reports and the file, after what the targets have got so far.
+func (b *Blackouts) offer() {
+	var unsent []blackout
+	var reports []alarm.Alarm
+	changed := false
+	for _, x := range b.record.Unsent {
+		some, all := b.config.HasSent(x.alarm())
+		if !x.delivered && (some || all) {
+			x.delivered, changed = true, true
+		}
+		if !all {
+			unsent, reports = append(unsent, x), append(reports, x.alarm())
+		}
+	}
+
+	b.record.Unsent = unsent
+	b.reports.Store(&reports)
+	if changed {
+		b.save()
+	}
 }
 
 // judge decides whether this host reports the time since its unclean stop, if it had one. It returns
@@ -228,19 +251,23 @@ func (b *Blackouts) isLastWitness(ctx context.Context) (bool, error) {
 // dateEnd sets the end of the blackout that this process has judged, if there is one. It counts back from the
 // current time, because the clock may have been corrected since.
 func (b *Blackouts) dateEnd() {
-	if !b.reported.Load() {
+	i := slices.IndexFunc(b.record.Unsent, func(x blackout) bool { return x.From.Equal(b.before.Time()) })
+	if !b.reported.Load() || i < 0 {
 		return
 	}
 	now, confirmed := b.config.Now()
-	last := &b.record.Unsent[len(b.record.Unsent)-1]
-	last.Until, last.Unconfirmed = now.Round(0).Add(-time.Since(*b.servedAt.Load())), !confirmed
+	own := &b.record.Unsent[i]
+	own.Until, own.Unconfirmed = now.Round(0).Add(-time.Since(*b.servedAt.Load())), !confirmed
 }
 
 // save stores the record. After a failure the reports are still sent, unless this process ends first.
 func (b *Blackouts) save() {
-	content, err := json.Marshal(b.record)
+	stored := b.record
+	stored.Unsent = slices.DeleteFunc(slices.Clone(stored.Unsent), func(x blackout) bool { return x.delivered })
+
+	content, err := json.Marshal(stored)
 	switch {
-	case b.record.Since == 0 && len(b.record.Unsent) == 0:
+	case stored.Since == 0 && len(stored.Unsent) == 0:
 		err = errors.Join(os.RemoveAll(b.path), checkfile.SyncDir(b.config.DataDir))
 	case err == nil:
 		err = checkfile.Write(b.path, blackoutMagic, content)

@@ -29,6 +29,7 @@ type site struct {
 
 	mu                           sync.Mutex // guards the rest, and the fields of the hosts
 	noQuorum, noMail, oldRelease bool
+	deadWebhook                  bool
 	clockError                   time.Duration
 	mails                        []string
 }
@@ -42,6 +43,7 @@ type siteHost struct {
 	unclean    bool
 	lastMaster hlc.Timestamp
 	leads      bool
+	sent       map[string]bool // by this process
 }
 
 func (h *siteHost) Dnode() id.Host            { return id.Host(h.index + 1) }
@@ -87,14 +89,15 @@ func (h *siteHost) now() (time.Time, bool) {
 	return time.Now().Add(h.clockError), h.clockError <= 0
 }
 
-func (h *siteHost) send(a alarm.Alarm) bool {
+func (h *siteHost) send(a alarm.Alarm) (some, all bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.noMail {
+	if !h.noMail && !h.sent[a.Object] {
+		h.sent[a.Object] = true
 		period, _, _ := strings.Cut(strings.TrimPrefix(a.Description, "there was no service from about "), ";")
 		h.mails = append(h.mails, strings.NewReplacer("2000-01-01T", "", ":00Z", "").Replace(period))
 	}
-	return !h.noMail
+	return h.sent[a.Object], h.sent[a.Object] && !h.deadWebhook
 }
 
 // do performs one step of a script, such as "kill ab", and lets a minute pass.
@@ -119,6 +122,7 @@ func (s *site) do(step string) {
 			}
 			continue
 		}
+		h.sent = map[string]bool{}
 		h.leads = s.hosts[1-h.index].blackouts == nil
 		h.blackouts = NewBlackouts(BlackoutConfig{
 			Host: h, Call: h.call, Now: h.now, HasSent: h.send, Unclean: h.unclean, DataDir: h.dir, Log: slog.New(slog.DiscardHandler),
@@ -137,6 +141,8 @@ func (s *site) do(step string) {
 		s.noMail = verb == "mail-off"
 	case "clock-behind", "clock-ahead", "clock-right":
 		s.clockError = map[string]time.Duration{"clock-behind": -time.Hour, "clock-ahead": 9 * time.Hour}[verb]
+	case "webhook-off":
+		s.deadWebhook = true
 	case "old-release":
 		s.oldRelease = true
 	}
@@ -170,6 +176,8 @@ func TestBlackouts(t *testing.T) {
 
 		"kill ab, quorum-off, start ab, stop ab, start ab, quorum-on":     {"00:01 until 00:06"},
 		"mail-off, kill ab, clock-behind, start ab, clock-right, mail-on": {"00:02 until 00:04"},
+
+		"webhook-off, kill ab, start ab, kill ab, start ab, stop ab, start ab": {"00:02 until 00:03", "00:04 until 00:05"},
 	} {
 		dirs := []string{t.TempDir(), t.TempDir()}
 		synctest.Test(t, func(t *testing.T) {
