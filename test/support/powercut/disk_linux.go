@@ -33,9 +33,9 @@ type Disk struct {
 	t      testing.TB
 	image  *os.File
 	bytes  int64
-	file   string     // the mount point of FUSE
-	device string     // the loop device of the last PowerOn, or ""
-	served chan error // receives the result of the FUSE server; nil while the power is off
+	file   string          // the mount point of FUSE
+	device string          // the loop device of the last PowerOn, or ""
+	served <-chan struct{} // closed when the FUSE server has stopped; nil while the power is off
 
 	// The server owns the undo log while the power is on.
 	writes  []write // oldest first
@@ -90,12 +90,10 @@ func NewDisk(t testing.TB, megabytes int) *Disk {
 func (d *Disk) PowerOn() (device string) {
 	d.t.Helper()
 	d.detach()
-	connection, err := mountFile(d.file)
+	served, err := d.serve()
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	served := make(chan error, 1)
-	go func() { served <- serveFile(connection, d) }()
 	d.served = served
 
 	out, err := exec.Command("losetup", "--find", "--show", d.file).CombinedOutput()
@@ -158,9 +156,7 @@ func (d *Disk) disconnect() {
 	if err := unix.Unmount(d.file, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
 		d.t.Fatalf("disconnect the disk: %v", err)
 	}
-	if err := <-d.served; err != nil {
-		d.t.Errorf("serve the disk: %v", err)
-	}
+	<-d.served
 	d.served = nil
 }
 
@@ -184,17 +180,7 @@ func (d *Disk) writesBefore(t time.Time) int {
 	return n
 }
 
-// The methods below implement servedFile.
-
-func (d *Disk) size() int64 { return d.bytes }
-
-func (d *Disk) readAt(content []byte, offset int64) error {
-	if d.failsRead() {
-		return unix.EIO
-	}
-	_, err := d.image.ReadAt(content, offset)
-	return err
-}
+// The FUSE server calls the methods below.
 
 // failsRead counts a read, and reports whether it falls into the outage of FailReads.
 func (d *Disk) failsRead() bool {
