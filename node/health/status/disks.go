@@ -146,6 +146,10 @@ func (g GroupRow) hasMember(dnode id.Host) bool {
 
 // explainAsync returns why writes are not stored on every replica, and the remedy.
 func (o Overview) explainAsync() (cause, action string) {
+	if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Stale }) { // it never catches up
+		return "some replicas are offline", resolveStaleFirst
+	}
+
 	offline := o.offlineHosts()
 	if len(offline) == 0 {
 		for _, d := range o.Dnodes {

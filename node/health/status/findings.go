@@ -190,6 +190,9 @@ func (o Overview) adviseStale(dnode id.Host) string {
 		"If it was restored from a copy and the original still exists, stop it and put the original back instead"
 }
 
+// resolveStaleFirst takes the place of the advice to bring back a host whose directory is stale.
+const resolveStaleFirst = "resolve the alarm STALE_DIRECTORY first"
+
 // keepDirectory takes the place of the advice to replace a host, unless othersHaveAllRows.
 const keepDirectory = "keep its data directory, which may have the only copy of some rows"
 
@@ -259,7 +262,7 @@ func (o Overview) findLeaderless(add addFinding) {
 	action += ". If only the network has failed, another host may still be serving: run tnode status there"
 	recovery, wait := o.adviseRecovery(), o.explainPeerWait()
 	if slices.ContainsFunc(o.allGroups(), o.awaitsStaleHost) { // waiting does not help, and tnode recover may abandon the better copy
-		action, recovery = "resolve the alarm STALE_DIRECTORY first", ""
+		action, recovery = resolveStaleFirst, ""
 	}
 	switch {
 	case o.isCutOff():

@@ -318,6 +318,9 @@ func TestStaleHostIsReplacedOnlyWhileOthersServe(t *testing.T) {
 	if got := stale().actionOf(alarm.StaleDirectory); !strings.Contains(got, "power cut") || !strings.Contains(got, "--replace") {
 		t.Errorf("the other host serves everything: got %q", got)
 	}
+	if got := stale().actionOf(alarm.Async); got != "resolve the alarm STALE_DIRECTORY first" {
+		t.Errorf("a stale host never catches up, but ASYNC advises %q", got)
+	}
 	for name, change := range lastCopies {
 		o := stale()
 		change(o)
