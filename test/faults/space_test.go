@@ -177,6 +177,10 @@ func TestOneHostFullOfRows(t *testing.T) {
 	cl.awaitAcceptsRows(master)
 	cl.start(other)
 	cl.awaitHealthy()
+
+	// A restart forgets the hysteresis of a full disk. With a little free space, the follower accepts rows
+	// again, and KEEP would then wait for its grace period.
+	b.fill(master)
 	cl.checkFreesSpace("ALTER DATABASE b KEEP 7", b.bytes(), master, other)
 	cl.checkIntact()
 }
