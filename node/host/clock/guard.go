@@ -20,8 +20,8 @@ import (
 
 // This file protects a host from a clock that jumps ahead. The host keeps a trusted time, which
 // advances with the monotonic clock and is saved across restarts. A large jump beyond it is
-// withheld, and raises an alarm, until a second clock confirms it. Any goroutine may update the
-// state by compare-and-swap; only Guard.Run writes the files and the alarm.
+// withheld, and raises an alarm, until a second clock confirms it. A large jump back only raises the alarm.
+// Any goroutine may update the state by compare-and-swap; only Guard.Run writes the files and the alarm.
 //
 // For example, just after an unconfirmed jump of the median clock on 10 May:
 //
@@ -56,7 +56,7 @@ type Guard struct {
 	log          *slog.Logger
 
 	state atomic.Pointer[hlc.Guard] // the trusted time
-	jump  atomic.Pointer[string]    // describes the unconfirmed jump; nil if there is none
+	jump  atomic.Pointer[string]    // describes the jump that raises the alarm; nil if there is none
 
 	// Two deadlines for the operator's confirmation (Trust), in nanoseconds since clock.start.
 	justTrustedUntil atomic.Int64 // a minute after the last confirmation
@@ -147,49 +147,63 @@ func (g *Guard) step(median hlc.Offset, others []hlc.Reading) {
 // Run reads the last synchronization of systemd-timesyncd, reports jumps and saves the trusted time,
 // until ctx ends.
 func (g *Guard) Run(ctx context.Context) error {
-	var saved time.Time
+	var saved, former time.Time
 	for range loop.NowAndEvery(ctx, checkInterval) {
 		if info, err := os.Stat(g.timesyncPath); err == nil { // the file exists only after a synchronization
 			g.Observe(info.ModTime())
 		}
-		// Save before the alarm ends, so that it does not return after a crash. A failed save is
-		// repeated after saveInterval.
-		now := g.clock.Now().UTC()
-		excess := g.state.Load().Excess(g.clock.offsetOf(now))
-		changed := (excess > 0) != (g.jump.Load() != nil)
-		// The trusted time moves as time passes, and in either direction when a jump is confirmed.
-		if trusted := g.Trusted().Time(); changed || trusted.Sub(saved).Abs() >= saveInterval {
+
+		// The trusted time moves as time passes, and in either direction when a jump is confirmed. Save it before
+		// the alarm ends, so that the alarm does not return after a crash. A failed save is repeated after saveInterval.
+		now, trusted := g.clock.Now(), g.Trusted().Time()
+		if trusted.Sub(saved).Abs() >= saveInterval {
 			saved = trusted
 			if err := saveTrusted(g.dir, trusted); err != nil {
 				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)
 			}
+			former = readFormer(g.dir)
 		}
 		if g.JustTrusted() {
+			former = time.Time{}
 			if err := forgetFormer(g.dir); err != nil {
 				g.log.Warn("cannot remove the former time; certificates still cover it", "err", err)
 			}
 		}
-		if changed {
-			g.report(now, excess)
+
+		// An outage explains a jump ahead, but never a jump back, even if a second clock agrees.
+		if former.Sub(now) > hlc.MaxJump {
+			g.report(former, now)
+		} else {
+			g.report(trusted, now)
 		}
 	}
 	return nil
 }
 
-// report raises the CLOCK_SKEW alarm if excess is positive, and clears it otherwise. It logs the change.
-func (g *Guard) report(now time.Time, excess time.Duration) {
-	from, to := now.Add(-excess).Format(time.RFC3339), now.Format(time.RFC3339)
-	if excess == 0 {
-		g.log.Info("clock is trusted again", "clock", to)
-		g.jump.Store(nil)
+// report raises the CLOCK_SKEW alarm while the clock is more than hlc.MaxJump away from the expected time,
+// and clears it otherwise. It logs each change.
+func (g *Guard) report(expected, now time.Time) {
+	jumped := now.Sub(expected).Abs() > hlc.MaxJump
+	if jumped == (g.jump.Load() != nil) {
 		return
 	}
-	g.log.Warn("clock jumped ahead and no second clock confirms it; write timestamps continue from the last trusted time",
-		"trusted", from, "clock", to)
-	g.jump.Store(new(fmt.Sprintf("its clock went from %s to %s, and no second clock confirms the new time", from, to)))
+
+	from, to := expected.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)
+	switch {
+	case !jumped:
+		g.log.Info("clock is trusted again", "clock", to)
+		g.jump.Store(nil)
+	case now.Before(expected):
+		g.log.Warn("clock jumped back", "trusted", from, "clock", to)
+		g.jump.Store(new(fmt.Sprintf("its clock went back from %s to %s", from, to)))
+	default:
+		g.log.Warn("clock jumped ahead and no second clock confirms it; write timestamps continue from the last trusted time",
+			"trusted", from, "clock", to)
+		g.jump.Store(new(fmt.Sprintf("its clock went from %s to %s, and no second clock confirms the new time", from, to)))
+	}
 }
 
-// Findings returns the alarm for an unconfirmed jump on the named host.
+// Findings returns the alarm for a jump of the clock on the named host.
 func (g *Guard) Findings(host string) []alarm.Finding {
 	jump := g.jump.Load()
 	if jump == nil {

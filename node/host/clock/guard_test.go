@@ -200,3 +200,46 @@ func TestFormerTime(t *testing.T) {
 		}
 	})
 }
+
+// A clock that has gone back raises the alarm, even if a second clock with a dead battery agrees.
+func TestJumpBackRaisesAlarm(t *testing.T) {
+	const back = -3 * 365 * 24 * time.Hour
+	for name, agrees := range map[string]bool{"alone": false, "two dead batteries": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dir := t.TempDir()
+				boot := func(offset time.Duration, trust bool) (alarms int) {
+					runGuard(t, dir, offset, nil, func(g *Guard) {
+						if agrees {
+							g.Observe(time.Now().Add(offset))
+						}
+						if trust {
+							mustTrust(t, g)
+						}
+						time.Sleep(2 * checkInterval)
+						alarms = len(g.Findings("h"))
+					})
+					return alarms
+				}
+
+				for i, step := range []struct {
+					offset time.Duration
+					trust  bool
+					want   int
+				}{
+					{0, false, 0},
+					{-10 * time.Minute, false, 0},
+					{back, false, 1},
+					{back, false, 1},
+					{0, false, 0}, // the correction needs no command
+					{back, true, 0},
+					{back, false, 0},
+				} {
+					if got := boot(step.offset, step.trust); got != step.want {
+						t.Errorf("step %d: got %d alarms, want %d", i, got, step.want)
+					}
+				}
+			})
+		})
+	}
+}

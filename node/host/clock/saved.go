@@ -17,7 +17,7 @@ import (
 //
 // The trusted time lets a restart detect a jump. But two hosts with dead batteries wake up with the
 // same wrong time and confirm each other, as does a time server without a battery. The host therefore
-// also keeps the former time, from which the trusted time has jumped. It serves only the certificates.
+// also keeps the former time, from which the trusted time has jumped. It serves only the certificates and the alarm.
 
 const (
 	fileName       = "clock"
@@ -39,8 +39,8 @@ func TrustedTimes(dir string) []time.Time {
 	if err != nil {
 		return nil
 	}
-	former, err := readTime(filepath.Join(dir, formerFileName))
-	if err != nil || trusted.Sub(former) > maxFormerAge {
+	former := readFormer(dir)
+	if trusted.Sub(former) > maxFormerAge {
 		return []time.Time{trusted}
 	}
 	return []time.Time{trusted, former}
@@ -52,12 +52,18 @@ func saveTrusted(dir string, trusted time.Time) error {
 	path, formerPath := filepath.Join(dir, fileName), filepath.Join(dir, formerFileName)
 	replaced, err := readTime(path)
 	jumped := err == nil && trusted.Sub(replaced).Abs() >= minFormerJump
-	if former, _ := readTime(formerPath); jumped && replaced.After(former) { // former is zero after an error
+	if jumped && replaced.After(readFormer(dir)) {
 		if err := writeTime(formerPath, replaced); err != nil {
 			return err
 		}
 	}
 	return writeTime(path, trusted)
+}
+
+// readFormer returns the former time in dir, or the zero time if that is missing or unreadable.
+func readFormer(dir string) time.Time {
+	former, _ := readTime(filepath.Join(dir, formerFileName)) // zero after an error
+	return former
 }
 
 // forgetFormer removes the former time in dir, if there is one.
