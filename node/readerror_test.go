@@ -4,9 +4,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -61,4 +64,35 @@ func TestStartOutlastsReadError(t *testing.T) {
 			t.Errorf("the log has %q", record)
 		}
 	}
+}
+
+// A disk that keeps only some of its last writes can damage the WAL and the cached View at once.
+func TestHostRepairsItselfWithoutWALAndView(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it waits for a checkpoint and for a replacement")
+	}
+	t.Parallel()
+	_, a, b, c := testhost.PairWithTable(t)
+	programs.InsertRows(t, c, 0, 5)
+	programs.AwaitInSync(t, c)
+	data := filepath.Join(b.Dir, "data")
+	await(t, "the checkpoint of the mnode has all three groups", func() bool {
+		v, err := mnode.ReadCheckpoint(filepath.Join(data, "mnode"))
+		return err == nil && len(v.Groups) == 3 && !slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return !v.HasOtherVoter(g, 2) })
+	})
+
+	b.Stop()
+	err := os.WriteFile(filepath.Join(data, "view"), []byte("the content of another file"), 0o600)
+	segments, _ := filepath.Glob(filepath.Join(data, "wal", "*.wal"))
+	for _, path := range segments {
+		err = errors.Join(err, os.Remove(path))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	b.Start()
+	await(t, "all three replicas are replaced", func() bool { return b.CountLog("replacing stopped replica") == 3 })
+	programs.AwaitIdle(t, c)
+	programs.CheckSameDigests(t, c, a, b, 5)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -208,15 +209,18 @@ func OpenSetAsideLog(dir string, rec *record.Record) (*wal.Log, error) {
 	return wal.Open(files, options)
 }
 
-// allReplaceable reports whether the host has replicas, and the cached View lists a voter on another host for each.
+// allReplaceable reports whether the host has replicas, and its newest View lists a voter on another host for each.
 func allReplaceable(dataDir string, rec *record.Record) bool {
 	if rec.StaleReason() != "" || !rec.Level().Has(level.Fourth) {
 		return false
 	}
-	v, err := record.LoadView(dataDir)
-	if err != nil {
-		return false
+
+	// The power cut that has damaged the WAL may have done the same to either file. The mnode's checkpoint has a mirror.
+	v, _ := record.LoadView(dataDir) // empty after an error, and then lists no voter
+	if checkpoint, err := mnode.ReadCheckpoint(ReplicaDir(dataDir, id.Mnode)); err == nil && checkpoint.After(v) {
+		v = checkpoint
 	}
+
 	for _, e := range rec.Replicas() {
 		g, _ := v.Group(e.Group)
 		if e.Phase == record.PhaseCreated && !v.HasOtherVoter(g, rec.Identity().Dnode) {

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
@@ -357,7 +358,7 @@ func TestListOldFiles(t *testing.T) {
 }
 
 // openDamagedLog stops h, and calls OpenLog on a WAL whose segments are missing.
-func openDamagedLog(t *testing.T, h *testHost, edit func(*record.Record) error) (setAside string, err error) {
+func openDamagedLog(t *testing.T, h *testHost, edit func(dataDir string, r *record.Record) error) (setAside string, err error) {
 	h.kill()
 	options, log := wal.Options{SegmentBytes: 4 << 10}, slog.New(slog.DiscardHandler)
 	rec, err := record.Open(h.dir)
@@ -369,7 +370,7 @@ func openDamagedLog(t *testing.T, h *testHost, edit func(*record.Record) error) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = errors.Join(l.Close(), edit(rec))
+	err = errors.Join(l.Close(), edit(h.dir, rec))
 	segments, _ := filepath.Glob(filepath.Join(h.dir, walName, "*"+wal.SegmentSuffix))
 	for _, path := range segments {
 		err = errors.Join(err, os.Remove(path))
@@ -391,15 +392,23 @@ func openDamagedLog(t *testing.T, h *testHost, edit func(*record.Record) error) 
 }
 
 func TestDamagedWALIsSetAsideOnlyBesideOtherCopies(t *testing.T) {
-	unchanged := func(*record.Record) error { return nil }
+	unchanged := func(string, *record.Record) error { return nil }
+	garbleView := func(dataDir string, _ *record.Record) error {
+		return os.WriteFile(filepath.Join(dataDir, "view"), []byte("the content of another file"), 0o600)
+	}
+	removeView := func(dataDir string, _ *record.Record) error { return os.Remove(filepath.Join(dataDir, "view")) }
 	for name, c := range map[string]struct {
 		replicas int
-		edit     func(*record.Record) error
+		edit     func(dataDir string, r *record.Record) error
 		starts   bool
 	}{
 		"two copies": {2, unchanged, true},
 		"one copy":   {1, unchanged, false},
-		"diverged":   {2, func(r *record.Record) error { return r.MarkStale("diverged", id.UUID{}) }, false},
+		"diverged":   {2, func(_ string, r *record.Record) error { return r.MarkStale("diverged", id.UUID{}) }, false},
+
+		"two copies, and a garbled cache": {2, garbleView, true},
+		"two copies, and no cache":        {2, removeView, true},
+		"one copy, and a garbled cache":   {1, garbleView, false},
 	} {
 		bubble(t, func(t *testing.T) {
 			tc, a, b := startPair(t)
@@ -410,6 +419,10 @@ func TestDamagedWALIsSetAsideOnlyBesideOtherCopies(t *testing.T) {
 			tc.waitFor("the members have changed", func() bool { return len(dnodes(a, g)) == c.replicas && settled(a) })
 			h := []*testHost{a, b}[dnodes(a, g)[0]-1]
 			tc.waitFor("the View is cached", func() bool { return id.Index(h.reconciledIndex.Load()) == a.View().Index })
+			tc.waitFor("the mnode has a checkpoint of it", func() bool {
+				v, err := mnode.ReadCheckpoint(h.dirOf(id.Mnode))
+				return err == nil && !h.View().After(v)
+			})
 			setAside, err := openDamagedLog(t, h, c.edit)
 			_, refused := errors.AsType[*wal.DamageError](err)
 			if (err == nil) != c.starts || refused == c.starts || (setAside != "") != c.starts {
