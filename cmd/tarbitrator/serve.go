@@ -150,7 +150,12 @@ func openStore(ctx context.Context, dir string, log *slog.Logger) (*arbitrator.S
 		}
 	}
 
+	damage, isDamaged := errors.AsType[*wal.DamageError](err)
 	switch {
+	case isDamaged: // its own text advises a data host
+		return nil, fmt.Errorf("WAL file %s is damaged at offset %d: %s. It holds votes, but no rows: check the disk or memory card; "+
+			"once all data hosts are up, move the contents of %s aside, start tarbitrator, and follow tnode status on a data host",
+			damage.Path, damage.Offset, damage.Reason, dir)
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("data directory %s: %w: run as its owner, or choose another with --data-dir", dir, err)
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, wal.ErrFull):

@@ -1,15 +1,20 @@
 package main
 
 import (
+	"errors"
+	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -42,6 +47,29 @@ func TestSystemdSocketStaysOpen(t *testing.T) {
 	cmd.ExtraFiles = []*os.File{socket}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
+	}
+}
+
+// The WAL's own advice is meant for a data host. It warns of lost rows, and cites a program that this machine lacks.
+func TestDamagedWALAdvisesNewDirectory(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	store, err := openStore(t.Context(), dir, log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = store.Log().Close()
+	segments, _ := filepath.Glob(filepath.Join(dir, "*"+wal.SegmentSuffix))
+	for _, path := range segments {
+		err = errors.Join(err, os.Truncate(path, 0))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, err = openStore(t.Context(), dir, log)
+	text := fmt.Sprint(err)
+	if !strings.Contains(text, ".wal is damaged") || !strings.Contains(text, "aside") || strings.Contains(text, "acknowledged") {
+		t.Errorf("got %q", text)
 	}
 }
 

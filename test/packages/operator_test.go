@@ -130,7 +130,7 @@ func (s *site) remedyInLog(name string, replace func(newDisk bool)) (r remedy, o
 		return remedy{program(name) + " does not start on a damaged file system", startPatience, func() { replace(true) }}, true
 	case strings.Contains(log, "#stale_directory"):
 		return remedy{program(name) + " does not start with a stale WAL", startPatience, func() { replace(false) }}, true
-	case strings.Contains(log, "#the-wal-is-damaged"):
+	case strings.Contains(log, "#the-wal-is-damaged"), strings.Contains(log, "It holds votes, but no rows"):
 		return remedy{program(name) + " does not start with a damaged WAL", startPatience, func() { replace(false) }}, true
 	}
 	return remedy{}, false
