@@ -37,9 +37,9 @@ const (
 	// settleTime is how long the retries wait after such a server is back. The alarms that the same outage has
 	// raised end meanwhile.
 	settleTime = 5 * time.Second
-	// peerFailureDelay is how long another host's failure must be known before it is sent. A host that was cut off
-	// reports a failure when it returns, and needs up to reconnectInterval and minProbeBackoff to end it.
-	peerFailureDelay = 20 * time.Second
+	// failureDelay is how long the failure of another path must be known, while this one is reachable, before it is sent. After
+	// an outage of the network, all paths have failed, and each needs up to reconnectInterval and minProbeBackoff to end that.
+	failureDelay = 20 * time.Second
 
 	// dropReportTime is how long a dropped alert raises an alarm.
 	dropReportTime = 15 * time.Minute
@@ -74,6 +74,7 @@ type courier struct {
 	droppedAt   time.Time
 
 	// ---- owned by run ----
+	unreachableAt    time.Time    // when the target was last known to be unreachable
 	clusterLedger    alarm.Ledger // alerts that one host sends for the cluster
 	localLedger      alarm.Ledger // alerts that every host sends
 	responsibleSince time.Time    // zero unless this host sends the alerts of clusterLedger
@@ -128,6 +129,10 @@ func (c *courier) beat(ctx context.Context) {
 // sendPending sends the most urgent pending alert of each ledger, and reports whether there was one.
 // The leader is responsible for the cluster's alerts. While it cannot send, the other hosts are too.
 func (c *courier) sendPending(ctx context.Context) (attempted bool) {
+	if isUnreachable(c.failure()) {
+		c.unreachableAt = time.Now()
+	}
+
 	duty, active := c.n.Duty(), c.n.Alarms()
 	leads := duty.Leads()
 	standsIn := !leads && hasAlarm(active, duty.Leader, alarm.AlertFails)
@@ -171,12 +176,8 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 	leaderless := duty.Leader == ""
 	for _, a := range active {
 		include := leaderless && alarm.ExplainsNoMaster.In(a.Finding)
-		switch {
-		case !duty.isPathFailure(a):
-		case a.Object == duty.Self:
-			include = len(c.n.failures(c)) > 0
-		default:
-			include = time.Since(a.Since) >= peerFailureDelay
+		if duty.isPathFailure(a) {
+			include = c.reportsFailure(duty, a)
 		}
 		if include {
 			local = append(local, a)
@@ -203,6 +204,15 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 		}
 	}
 	return local
+}
+
+// reportsFailure reports whether c sends the failure a of this or another host.
+func (c *courier) reportsFailure(duty Duty, a alarm.Alarm) bool {
+	if a.Object == duty.Self && len(c.n.failures(c)) == 0 { // only its own target fails
+		return false
+	}
+	hasLasted := time.Since(a.Since) >= failureDelay && time.Since(c.unreachableAt) >= failureDelay
+	return hasLasted || c.localLedger.IsNotified(a)
 }
 
 func hasAlarm(active []alarm.Alarm, object string, codes ...alarm.Code) bool {

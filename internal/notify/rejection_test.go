@@ -323,9 +323,28 @@ func TestBriefFailureOfOtherHostIsNotSent(t *testing.T) {
 	b.active[0].Since = time.Now()
 	expect.Equal(t, len(b.localAlarms(b.n.Duty(), b.active)), 0)
 
-	b.active[0].Since = time.Now().Add(-peerFailureDelay)
+	b.active[0].Since = time.Now().Add(-failureDelay)
 	b.step()
 	b.expect("", "raised: ALERT_FAILS dnode 2 (warning)")
+}
+
+// After an outage of the network, one target works again a few seconds before the other.
+func TestCommonFailureOfTargetsIsNotSent(t *testing.T) {
+	b := newBench(t, "HTTP 503", "")
+	other := newCourier(b.n, Target{URL: "http://other"})
+	other.recordDelivery("", errNoResponse)
+	b.n.state.Store(&roster{couriers: []*courier{b.courier, other}})
+	b.queue("raised", "tank_full", "tank=1")
+	b.recordDelivery("", errNoResponse)
+	b.step()
+
+	b.repair()
+	b.stepLater()
+	b.expect("dnode 1", "raised: tank_full tank=1")
+
+	b.unreachableAt = b.unreachableAt.Add(-failureDelay)
+	b.step()
+	b.expect("dnode 1", "raised: ALERT_FAILS dnode 1 (warning)")
 }
 
 func TestChatTextFitsItsLimit(t *testing.T) {
