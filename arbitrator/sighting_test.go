@@ -18,9 +18,9 @@ func TestSightingNeedsARecentMessage(t *testing.T) {
 	self := s.store.Clusters()[testCluster][hostOne.Host].UUID
 
 	for request, want := range map[peer.SightingRequest]bool{
-		{Host: self, Within: time.Hour}: true,
-		{Host: self}:                    false,
-		{Host: id.UUID{99}, Within: time.Hour}:  false,
+		{Host: self, Within: time.Hour}:        true,
+		{Host: self}:                           false,
+		{Host: id.UUID{99}, Within: time.Hour}: false,
 	} {
 		body, _ := json.Marshal(request)
 		if _, err := a.CallAddr(t.Context(), s.addr, peer.Secret{}, peer.CallSighting, body); err == nil {

@@ -70,11 +70,11 @@ func (b *Board) withFullDisk(f Finding, tracked map[alarmKey]*trackedFinding) Fi
 	})
 	disk := latest.finding
 	if latest.seenAt.Before(b.steppedAt) {
-		f.Description = "the disk of " + disk.Object + " was full until just now, and " + f.Description
+		f.Description += "; the disk of " + disk.Object + " was full until just now"
 		f.Action = "wait a minute for its retry. If this alarm remains, " + f.Action
 		return f
 	}
-	f.Description = "the disk of " + disk.Object + " is full, and " + f.Description
+	f.Description += "; the disk of " + disk.Object + " is full"
 	f.Action = "on " + disk.Object + ", " + disk.Action + ". If this alarm outlasts DISK_FULL, " + f.Action
 	return f
 }

@@ -132,8 +132,8 @@ func TestFailingFeaturesNameTheFullDisk(t *testing.T) {
 		}
 
 		want(t, after(15), "it fails: see its error")
-		want(t, after(2, full), "the disk of dnode 2 is full, and it fails: on dnode 2, free space. If this alarm outlasts DISK_FULL, see its error")
-		want(t, after(15), "the disk of dnode 2 was full until just now, and it fails: wait a minute for its retry. If this alarm remains, see its error")
+		want(t, after(2, full), "it fails; the disk of dnode 2 is full: on dnode 2, free space. If this alarm outlasts DISK_FULL, see its error")
+		want(t, after(15), "it fails; the disk of dnode 2 was full until just now: wait a minute for its retry. If this alarm remains, see its error")
 		want(t, after(30), "it fails: see its error")
 	}
 }

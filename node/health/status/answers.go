@@ -79,6 +79,7 @@ func (o Overview) serving() client.Answer {
 
 	leaderless := o.alarmObjects(GroupRow.lacksLeader)
 	wait := o.explainPeerWait()
+	other := slices.IndexFunc(o.Dnodes, o.servesBehindCutLink)
 	// The cases go from the worst to the mildest, because only the first that applies is shown.
 	switch refusals := o.refusals(); {
 	case o.Rebuilding:
@@ -86,6 +87,8 @@ func (o Overview) serving() client.Answer {
 			"the cluster is being rebuilt from a backup; if tnode init --from has ended, repeat it")
 	case o.Successor != "":
 		return critical("writes_rejected", "Not serving", "the cluster was rebuilt from a backup, and now runs at "+o.Successor)
+	case other >= 0:
+		return critical("no_master", "Not serving", o.describeCutLink(o.Dnodes[other]))
 	case o.Alive == 0 && wait != "" && !o.isCutOff():
 		return critical("no_master", "Not serving", machines+wait)
 	case o.Alive == 0:

@@ -397,5 +397,8 @@ func TestCutLink(t *testing.T) {
 		if !slices.EqualFunc(found, c.want, matches) || found[0].ReplacesNoMaster != c.sends {
 			t.Errorf("%s: got %+v, want %q", name, found, c.want)
 		}
+		if text := o.serving().Text; strings.Contains(text, "dnode 2 serves") != c.sends {
+			t.Errorf("%s: the status says %q", name, text)
+		}
 	}
 }
