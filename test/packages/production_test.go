@@ -2,6 +2,7 @@ package packages
 
 import (
 	"fmt"
+	"net/mail"
 	"os"
 	"path/filepath"
 	"slices"
@@ -88,13 +89,18 @@ func TestArbitratorMachineReplaced(t *testing.T) {
 func readmeSite(t *testing.T, version string) (b *machines, trustMailServer string) {
 	b = boot(t)
 	b.version = version
+	return b, b.setUpAsInReadme()
+}
+
+// setUpAsInReadme is the part of readmeSite that follows the boot.
+func (b *machines) setUpAsInReadme() (trustMailServer string) {
 	trustMailServer = b.startMailServer()
 	for _, name := range rig.AllMachines {
 		b.sh(name, trustMailServer)
 	}
 	b.installTelegraf()
 	b.followInstallation()
-	return b, trustMailServer
+	return trustMailServer
 }
 
 // followInstallation runs all commands of install.md, and checks that the README has no others.
@@ -200,13 +206,29 @@ const inbox = "/home/ops/Maildir/new"
 
 func (b *machines) awaitMail(subject string) {
 	b.t.Helper()
-	b.awaitOutput(rig.Arbitrator, "grep -rh ^Subject: "+inbox, subject)
+	const unfoldedSubjects = "cat " + inbox + `/* | sed -z 's/\n / /g' | grep ^Subject:`
+	b.awaitOutput(rig.Arbitrator, unfoldedSubjects, subject)
+}
+
+// takeMail empties the inbox, and returns its messages in the order of their arrival.
+func (b *machines) takeMail() (mails []*mail.Message) {
+	b.t.Helper()
+	for _, file := range strings.Fields(b.sh(rig.Arbitrator, "ls -tr "+inbox)) {
+		text := b.sh(rig.Arbitrator, "cd "+inbox+"; cat "+file+"; rm "+file)
+		b.t.Logf("mail:\n%s", text)
+		m, err := mail.ReadMessage(strings.NewReader(text))
+		if err != nil {
+			b.t.Fatal(err)
+		}
+		mails = append(mails, m)
+	}
+	return mails
 }
 
 // killAndAwaitMail cuts the power of a machine, and waits for a new mail.
 func (b *machines) killAndAwaitMail(name, subject string) {
 	b.t.Helper()
-	b.t.Logf("mail so far:\n%s", b.sh(rig.Arbitrator, "grep -rh ^Subject: "+inbox+"; rm "+inbox+"/*"))
+	b.takeMail()
 	b.crash(name)
 	began := time.Now()
 	b.awaitMail(subject)

@@ -46,8 +46,16 @@ var dataHosts = []string{rig.A, rig.B}
 
 // newSite installs the packages that "make blackouts" has built.
 func newSite(t *testing.T) *site {
+	s := bootSite(t, "blackouts")
+	s.client = s.install()
+	must(t, s.client, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
+	return s
+}
+
+// bootSite starts three bare machines that hold only the package files of a version.
+func bootSite(t *testing.T, version string) *site {
 	s := &site{machines: newMachines(t, rig.Bin()), disks: map[string]*powercut.Disk{}, mounted: map[string]bool{}}
-	s.version, s.versions = "blackouts", []string{"blackouts"}
+	s.version, s.versions = version, []string{version}
 	for _, name := range rig.AllMachines {
 		s.createDisk(name)
 		s.disks[name] = powercut.NewDisk(t, dataDiskMB)
@@ -65,8 +73,6 @@ func newSite(t *testing.T) *site {
 	for _, name := range rig.AllMachines {
 		s.awaitBoot(name)
 	}
-	s.client = s.install()
-	must(t, s.client, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
 	return s
 }
 

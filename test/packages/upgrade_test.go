@@ -21,7 +21,8 @@ import (
 )
 
 // TestUpgrade replaces the packages of the previous release on one machine after another under a write load.
-// The site is the README's, with MQTT, the stream of the guide, and a pipe to an office. No client is touched.
+// The site is the README's, with MQTT, the stream of the guide, 400 collectors, an active alarm and a triangle of pipes.
+// No client is touched, and no false alert may be sent.
 // A modified configuration file must be kept although the new package ships a different one.
 func TestUpgrade(t *testing.T) {
 	b, _ := readmeSite(t, "previous")
@@ -30,6 +31,10 @@ func TestUpgrade(t *testing.T) {
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
 	must(t, clients, previousStream)
 	b.startOffice()
+	b.startDepot()
+	fleet := b.startFleet()
+	must(t, clients, "CREATE ALARM full ON plant.gates WHEN level > 90")
+	b.awaitMail("raised: full gate=0")
 	configs := map[string]string{rig.A: "/etc/tnode/tnode.cfg", rig.Arbitrator: "/etc/default/tarbitrator"}
 	for name, file := range configs {
 		b.sh(name, "echo '# ours' >>"+file)
@@ -41,6 +46,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	arbitrator, second, first, back := page[0], page[1], page[2], page[3]
 	b.awaitHealthy(clients)
+	b.takeMail()
 
 	l := load.Start(t, clients, "plant.t")
 	step := func(k block, version string) {
@@ -48,9 +54,10 @@ func TestUpgrade(t *testing.T) {
 		b.replacePackage(clients, l, k, version)
 		mqtt.publish()
 		b.awaitSummaryAndCopy(mqtt)
+		fleet.awaitEachWrites()
 	}
 	b.version = "next"
-	b.sh(office, second.lines[0]) // the sink of a pipe comes first
+	b.sh(office, second.lines[0]+"; systemctl restart depot") // the sink of a pipe comes first
 	step(arbitrator, "next")
 	step(second, "next")
 	b.checkNewFeaturesAreRefused(rig.B)
@@ -66,6 +73,9 @@ func TestUpgrade(t *testing.T) {
 	mqtt.publish()
 	b.awaitSummaryAndCopy(mqtt)
 	l.Check()
+	fleet.checkRows()
+	b.awaitOutput(rig.A, "tnode sql -s 'SHOW VALUE ALARMS'", "gate=0")
+	b.checkMailsOfUpgrade()
 	b.awaitOutput(rig.A, "tnode pipe check --sink-password-file root.txt && echo confirmed", "confirmed")
 
 	for name, file := range configs {
@@ -97,7 +107,35 @@ func (b *machines) startOffice() {
 		"-i office --password-file root.txt")
 }
 
-// awaitSummaryAndCopy waits until the site and the office have all messages, and the summary of the last one.
+// onDepot precedes a command for the third cluster, which also runs on the office's machine.
+const onDepot = "tnode() { command tnode \"$1\" -c /srv/depot \"${@:2}\"; }; "
+
+// startDepot creates the third cluster. It gets the rows of the site both directly and through the office.
+func (b *machines) startDepot() {
+	b.sh(office, "mkdir /srv/depot;"+onDepot+"tnode init --tls --set httpPort=7041 --set dataDir=/srv/depot/data w.example.com:7030")
+	b.sh(office, "systemd-run --unit=depot tnode start -c /srv/depot")
+	b.awaitOutput(office, onDepot+"tnode sql -s 'SHOW DNODES'", "ready")
+	b.sh(office, onDepot+fmt.Sprintf("tnode sql -s \"ALTER USER root PASS '%s'\"", rig.Password))
+
+	for _, source := range []string{rig.A, office} {
+		b.sh(source, writeFile("depot.crt", b.sh(office, "cat /srv/depot/ca.crt"))+writeFile("root.txt", rig.Password)+"chmod 600 root.txt")
+		b.sh(source, "tnode pipe start -f "+source+".example.com --ca /etc/tnode/ca.crt -t w.example.com:7041 --sink-ca depot.crt "+
+			"-i depot --password-file root.txt")
+	}
+}
+
+// trueOfUpgrade matches the mails that an upgrade may cause: on a busy machine, a restart takes long enough for an alert.
+var trueOfUpgrade = regexp.MustCompile(`raised: many|HOST_OFFLINE|ARBITRATOR_UNREACHABLE|ASYNC`)
+
+func (b *machines) checkMailsOfUpgrade() {
+	for _, m := range b.takeMail() {
+		if subject := m.Header.Get("Subject"); !trueOfUpgrade.MatchString(subject) {
+			b.t.Errorf("the upgrade has caused the mail %s", subject)
+		}
+	}
+}
+
+// awaitSummaryAndCopy waits until all three clusters have all messages, and the summary of the last one.
 func (b *machines) awaitSummaryAndCopy(mqtt *subscription) {
 	b.t.Helper()
 	const largest = `tnode sql -s "SELECT CONCAT('n=', CAST(CAST(MAX(n__max) AS INT) AS VARCHAR(9)), '.') FROM history.pumps"`
@@ -105,6 +143,7 @@ func (b *machines) awaitSummaryAndCopy(mqtt *subscription) {
 		mqtt.awaitMessages(name)
 		b.awaitOutput(name, largest, fmt.Sprintf("n=%d.", mqtt.published))
 	}
+	b.awaitOutput(office, onDepot+countMessages, mqtt.wantedCount())
 }
 
 // createAlarm needs the newest feature level.

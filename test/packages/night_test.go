@@ -1,0 +1,137 @@
+package packages
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
+)
+
+const (
+	// switchBootTime exceeds the two minutes for which a host waits for the other one after a power cut.
+	switchBootTime = 130 * time.Second
+	// forgottenTime is short enough that the host is not refused as stale.
+	forgottenTime = 500 * time.Millisecond
+)
+
+// TestBadNight cuts the power of the README's data hosts and their switch. The arbitrator's machine has a battery, so its
+// Telegraf buffers the readings of a tank that overflows meanwhile. The switch returns late, and the master's disk has
+// forgotten its last writes. Nobody types a command. In the morning no row may be missing, and the mails must be true.
+func TestBadNight(t *testing.T) {
+	s := bootSite(t, "now")
+	s.setUpAsInReadme()
+	s.client = s.clients(s.trusted())
+	tank := s.startTank()
+	must(t, s.client, "CREATE ALARM tank_full ON plant.tanks WHEN level > 90 FOR 10s UNTIL level < 85")
+	s.awaitOutput(rig.A, "tnode sql -s 'SHOW ALARM RULES'", "ready")
+	s.awaitHealthy(s.client)
+	s.takeMail()
+
+	// The other host has the rows that the master's disk forgets. Telegraf does not send them again.
+	liar := s.master(s.client)
+	honest := dataHosts[1-slices.Index(dataHosts, liar)]
+	s.must(s.Cut(rig.Arbitrator))
+	random := rand.New(rand.NewPCG(seeds.Base(), 0))
+	s.disks[liar].PowerOff(powercut.Loss{Forget: forgottenTime}, random)
+	s.disks[honest].PowerOff(powercut.Loss{}, random)
+	for _, name := range dataHosts {
+		s.must(s.Cut(name))
+		s.switchOff(name)
+	}
+
+	for _, name := range dataHosts {
+		s.mountData(name)
+		s.switchOn(name)
+	}
+	tank.fill(95, switchBootTime/2)
+	tank.fill(50, switchBootTime/2)
+
+	// The host with the honest disk is the last one that the switch connects.
+	s.must(s.Plug(rig.Arbitrator))
+	s.must(s.Plug(liar))
+	tank.fill(50, 20*time.Second)
+	s.must(s.Plug(honest))
+
+	s.awaitHealthy(s.client)
+	tank.awaitAllReadings()
+	s.checkReplicas()
+	s.checkMailsOfTheNight()
+}
+
+// The subjects of the night's mails, in any order. The required ones come exactly once.
+var (
+	requiredMails = []string{
+		"raised: CLUSTER_SILENT",
+		"cleared: CLUSTER_SILENT",
+		"ended: BLACKOUT",
+		"raised: tank_full host=w, tank=north (late report of 1 past trip)",
+	}
+	// These depend on how long a host is connected before the other one.
+	possibleMails = regexp.MustCompile(`NO_MASTER cluster|are delivered again`)
+)
+
+func (s *site) checkMailsOfTheNight() {
+	for _, subject := range requiredMails {
+		s.awaitMail(subject)
+	}
+	time.Sleep(time.Minute) // a false message would follow within this time
+
+	var subjects string
+	for _, m := range s.takeMail() {
+		subject := m.Header.Get("Subject")
+		subjects += subject + "\n"
+		isRequired := slices.ContainsFunc(requiredMails, func(want string) bool { return strings.HasPrefix(subject, want) })
+		if !isRequired && !possibleMails.MatchString(subject) {
+			s.t.Errorf("unexpected mail: %s", subject)
+		}
+	}
+
+	for _, want := range requiredMails {
+		expect.Equal(s.t, strings.Count(subjects, want), 1, want)
+	}
+	expect.Equal(s.t, strings.Count(subjects, "cleared: NO_MASTER"), strings.Count(subjects, "raised: NO_MASTER"), subjects)
+}
+
+// A tank is a sensor on the arbitrator's machine. It sends a numbered reading to Telegraf every second.
+type tank struct{ *site }
+
+const tankSensor = `echo 50 >/run/level
+systemd-run --unit=tank bash -c 'for ((n = 1; ; n++)); do
+	echo "tanks,tank=north level=$$(</run/level),n=$${n}i" >/dev/tcp/127.0.0.1/8094 && echo $$n >/run/sent || exit; sleep 1
+done'`
+
+func (s *site) startTank() tank {
+	const w = rig.Arbitrator
+	s.sh(w, writeFile("/etc/telegraf/telegraf.d/tank.conf", "[[inputs.socket_listener]]\nservice_address = 'tcp://127.0.0.1:8094'"))
+	s.sh(w, "systemctl restart telegraf")
+	s.awaitOutput(w, ": >/dev/tcp/127.0.0.1/8094 && echo open", "open")
+	s.sh(w, tankSensor)
+	s.awaitOutput(rig.A, "tnode sql -s 'SELECT tank FROM plant.tanks LIMIT 1'", "north")
+	return tank{s}
+}
+
+// fill keeps the tank at a level for some time.
+func (k tank) fill(level int, d time.Duration) {
+	k.sh(rig.Arbitrator, fmt.Sprintf("echo %d >/run/next; mv /run/next /run/level", level))
+	time.Sleep(d)
+}
+
+// awaitAllReadings waits until the site has every reading up to the present one.
+func (k tank) awaitAllReadings() {
+	k.sh(rig.Arbitrator, "systemctl is-active tank")
+	var sent string
+	k.wait("the number of the last reading", func() bool {
+		sent = strings.TrimSpace(k.sh(rig.Arbitrator, "cat /run/sent")) // empty while the sensor writes it
+		return sent != ""
+	})
+	count := `tnode sql -s "SELECT CONCAT('rows=', CAST(COUNT(*) AS VARCHAR(9)), '.') FROM plant.tanks WHERE n <= ` + sent + `"`
+	k.awaitOutput(rig.A, count, "rows="+sent+".")
+}
