@@ -152,16 +152,20 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 		return err
 	}
 
+	// Uptimes can overlap, because a former leader may finish a pass beside the new one.
 	var last uptime
 	w.outages = nil
 	for i, next := range uptimes {
-		if i > 0 {
+		if i > 0 && next.from > last.to {
 			w.outages = append(w.outages, period{last.to, next.from})
 		}
-		last = next
-		last.to = min(last.to, now)
-		if last.checked == 0 {
-			w.upgradedAt = last.to
+
+		next.to = min(next.to, now)
+		if next.checked == 0 {
+			w.upgradedAt = next.to
+		}
+		if next.to >= last.to {
+			last = next
 		}
 	}
 

@@ -36,6 +36,20 @@ func TestFailoverDoesNotDelayPunctualSeries(t *testing.T) {
 	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
 }
 
+// A leader that wakes from a freeze can store an uptime of its own, within that of its successor.
+func TestFormerLeaderCausesNoOutage(t *testing.T) {
+	s := startSite(t, 1)
+	s.write("wells,well=east depth=7")
+	s.create("dead ON plant.wells WHEN SILENT FOR 1h")
+
+	table := s.Column("SELECT tbname FROM alarm_log.uptime LIMIT 1", "tbname")[0]
+	first := s.Column("SELECT CAST(ts AS BIGINT) AS t FROM alarm_log.uptime ORDER BY ts", "t")[0]
+	s.Exec(fmt.Sprintf("INSERT INTO alarm_log.%s (ts, ended, checked) VALUES (NOW - 5h, %s, %[2]s) (NOW - 4h, NOW - 4h, NOW - 4h)", table, first))
+	s.restart()
+	s.write(s.ago(2*time.Hour, "wells,well=west depth=7"))
+	s.AwaitCells("SELECT series FROM alarm_log.history", "well=west")
+}
+
 func TestPastTripsDoNotDelayPresentOnes(t *testing.T) {
 	s := startSite(t, 1)
 	s.write(s.ago(time.Hour, "cold,room=3 temp=4"))
