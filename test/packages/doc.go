@@ -1,6 +1,6 @@
 // Package packages installs the packages on three machines with systemd by following
-// docs/getting-started/install.md, and then tests crashes, reboots, blackouts, upgrades and removal. It also
-// checks the contents of all artifacts, and runs the images under Podman and the 32-bit arbitrators under qemu.
+// docs/getting-started/install.md, and then tests crashes, reboots, blackouts, a night with many faults, upgrades and removal.
+// It also checks the contents of all artifacts, and runs the images under Podman and the 32-bit arbitrators under qemu.
 //
 // The machines are containers, each in a network namespace. The tests need root and the output of
 // "make test-packages", and run only on request: go test ./test/packages -rig.
