@@ -1,6 +1,7 @@
 package alarm
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -40,6 +41,17 @@ type Notified struct {
 	Code   Code
 	Object string
 	Since  time.Time
+	Title  string `json:",omitempty"` // see Finding; release 0.5.0 sends none
+}
+
+// Alarm returns the alarm that n stands for, without a description or an action.
+func (n Notified) Alarm() Alarm {
+	return Alarm{Finding: Finding{Code: n.Code.current(), Object: n.Object, Title: n.Title}, Level: n.Code.Level(), Since: n.Since}
+}
+
+// IsSame reports whether n and other have the same code and object.
+func (n Notified) IsSame(other Notified) bool {
+	return n.Code == other.Code && n.Object == other.Object
 }
 
 // The initial and the maximum backoff after a failed notification.
@@ -126,7 +138,7 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 		if !entry.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
 			entry.clearedAt, entry.due, entry.backoff = time.Time{}, time.Time{}, 0
 		}
-		entry.Title = a.Title // an adopted entry has none
+		entry.Title = a.Title
 		if !entry.notified {
 			entry.Alarm = a
 		}
@@ -195,22 +207,26 @@ func (l *Ledger) IsNotified(a Alarm) bool {
 	return entry != nil && entry.notified
 }
 
-// Notified returns the notified alarms, for the next master. The result is never nil.
+// Forget removes a, so that its end is not notified.
+func (l *Ledger) Forget(a Alarm) { delete(l.entries, alarmKey{a.Code, a.Object}) }
+
+// Notified returns the notified alarms, ordered by code and object. The result is never nil.
 func (l *Ledger) Notified() []Notified {
 	list := []Notified{}
 	for _, entry := range l.entries {
 		if entry.notified {
-			list = append(list, Notified{entry.Code, entry.Object, entry.Since})
+			list = append(list, Notified{entry.Code, entry.Object, entry.Since, entry.Title})
 		}
 	}
+	slices.SortFunc(list, func(a, b Notified) int { return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.Object, b.Object)) })
 	return list
 }
 
-// Adopt replaces the state of l with the alarms that another master has notified.
+// Adopt replaces the state of l with the alarms that another master or an earlier process has notified.
 func (l *Ledger) Adopt(notified []Notified) {
 	l.entries = make(map[alarmKey]*ledgerEntry, len(notified))
 	for _, t := range notified {
-		a := Alarm{Finding: Finding{Code: t.Code.current(), Object: t.Object}, Level: t.Code.Level(), Since: t.Since}
+		a := t.Alarm()
 		l.entries[alarmKey{a.Code, a.Object}] = &ledgerEntry{Alarm: a, notified: true}
 	}
 }

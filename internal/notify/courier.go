@@ -3,18 +3,14 @@ package notify
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
@@ -52,7 +48,7 @@ const (
 //	   └─── delivery fails ──▶ undelivered ─────── delivery succeeds ──────┘
 //
 // A probe cannot prove that a server accepts messages, so it does not end the state undelivered.
-// Neither does a restart: an empty marker file records that state.
+// Neither does a restart; see restart.go.
 //
 // An alert is dropped only on evidence that its content is at fault: it has failed, the receiver has then
 // accepted another message, has next rejected both the alert and its short form, and has at once accepted a test
@@ -66,6 +62,7 @@ type courier struct {
 	notified atomic.Pointer[[]alarm.Notified] // snapshot of clusterLedger; nil unless the target gets those alerts
 	// notifiedLocally is the same for localLedger.
 	notifiedLocally atomic.Pointer[[]alarm.Notified]
+	uncleared       atomic.Pointer[[]alarm.Notified] // the last result of listUncleared
 
 	mu          sync.Mutex
 	unreachable error
@@ -74,34 +71,36 @@ type courier struct {
 	droppedAt   time.Time
 
 	// ---- owned by run ----
-	unreachableAt    time.Time    // when the target was last known to be unreachable
-	clusterLedger    alarm.Ledger // alerts that one host sends for the cluster
-	localLedger      alarm.Ledger // alerts that every host sends
-	responsibleSince time.Time    // zero unless this host sends the alerts of clusterLedger
-	adoptedAt        time.Time    // older lists of other leaders are not copied into clusterLedger
-	nextCheck        time.Time
-	backoff          time.Duration // zero unless the last check failed
-	failedProbes     int           // in a row
-	values           valueQueue
+	unreachableAt     time.Time    // when the target was last known to be unreachable
+	clusterLedger     alarm.Ledger // alerts that one host sends for the cluster
+	localLedger       alarm.Ledger // alerts that every host sends
+	restoredLedger    alarm.Ledger // alarms that the previous process has sent as raised
+	informedSince     time.Time    // since when this process has known a leader without a break
+	ownsClusterLedger bool         // this host has led since it last adopted the list of another leader
+	responsibleSince  time.Time    // zero unless this host sends the alerts of clusterLedger
+	adoptedAt         time.Time    // older lists of other leaders are not copied into clusterLedger
+	nextCheck         time.Time
+	backoff           time.Duration // zero unless the last check failed
+	failedProbes      int           // in a row
+	values            valueQueue
 
-	marked bool // the marker file exists; owned by keepMarker while that runs
+	// ---- the content of the files; owned by keepSaved while that runs ----
+	marked         bool
+	savedUncleared []alarm.Notified
 }
 
 func newCourier(n *Notifier, t Target) *courier {
-	c := &courier{n: n, target: t, log: n.Log.With("target", t.Name()), adoptedAt: time.Now()}
+	c := &courier{n: n, target: t, log: n.Log.With("target", t.Name()), adoptedAt: time.Now(), informedSince: time.Now()}
 	c.values.failed = map[string]retry{}
 	c.clusterLedger.MaxElectionTime = n.ElectionTime
 	c.localLedger.MaxElectionTime = n.ElectionTime
-	if _, err := os.Stat(c.markerPath()); err == nil {
-		c.marked = true
-		c.undelivered = errors.New("the last delivery before the restart failed")
-	}
+	c.load()
 	return c
 }
 
 func (c *courier) run(ctx context.Context) {
-	// The marker has its own goroutine, so that a hung disk does not block the alert about that disk.
-	defer loop.Go(ctx, c.keepMarker)()
+	// The files have their own goroutine, so that a hung disk does not block the alert about that disk.
+	defer loop.Go(ctx, c.keepSaved)()
 	for range loop.NowAndEvery(ctx, pollInterval) {
 		if c.target.Heartbeat {
 			c.beat(ctx)
@@ -140,8 +139,13 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 		c.adoptedAt = duty.NotifiedAt
 		if !standsIn {
 			c.clusterLedger.Adopt(duty.Notified)
+			c.ownsClusterLedger = false
 		}
 	}
+	if leads {
+		c.ownsClusterLedger = true
+	}
+
 	switch {
 	case !leads && !standsIn:
 		c.responsibleSince = time.Time{}
@@ -156,9 +160,13 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 	if !c.target.GetsAlerts() {
 		return attempted
 	}
+
 	c.notified.Store(new(c.clusterLedger.Notified()))
 	c.notifiedLocally.Store(new(c.localLedger.Notified()))
-	return c.sendNext(ctx, &c.localLedger, c.localAlarms(duty, active)) || attempted
+	attempted = c.sendNext(ctx, &c.localLedger, c.localAlarms(duty, active)) || attempted
+	attempted = c.sendRestored(ctx, duty, active) || attempted
+	c.uncleared.Store(new(c.listUncleared()))
+	return attempted
 }
 
 // isPathFailure reports whether a is the failure of this machine's targets, or of those of a host that
@@ -283,12 +291,13 @@ func (c *courier) afterSend(ctx context.Context, output string, err error) {
 func (c *courier) retryAt(t time.Time) {
 	c.clusterLedger.RetryAt(t)
 	c.localLedger.RetryAt(t)
+	c.restoredLedger.RetryAt(t)
 	c.values.retryAt(t)
 }
 
 func (c *courier) retryPending() bool {
 	forCluster := !c.responsibleSince.IsZero() && c.clusterLedger.RetryPending()
-	return forCluster || c.localLedger.RetryPending() || len(c.values.failed) > 0
+	return forCluster || c.localLedger.RetryPending() || c.restoredLedger.RetryPending() || len(c.values.failed) > 0
 }
 
 // checkPath probes the target if that is due. If the path works, but a delivery has failed and no alert is
@@ -382,32 +391,4 @@ func (c *courier) isUndelivered() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.undelivered != nil
-}
-
-func (c *courier) markerPath() string {
-	return filepath.Join(c.n.Dir, "undelivered-"+c.target.Name())
-}
-
-// keepMarker updates the marker file until ctx ends.
-func (c *courier) keepMarker(ctx context.Context) {
-	for range loop.Every(ctx, pollInterval) {
-		c.saveMarker(c.isUndelivered())
-	}
-	c.saveMarker(c.isUndelivered())
-}
-
-func (c *courier) saveMarker(undelivered bool) {
-	if undelivered == c.marked {
-		return
-	}
-	c.marked = undelivered
-	var err error
-	if undelivered {
-		err = checkfile.Replace(c.markerPath(), nil)
-	} else {
-		err = os.Remove(c.markerPath())
-	}
-	if err != nil {
-		c.log.Warn("saving the state of an alert target failed", "err", err)
-	}
 }

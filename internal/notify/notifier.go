@@ -100,7 +100,7 @@ func (n *Notifier) reconcile(ctx context.Context) {
 	for _, c := range previous.couriers {
 		if !slices.Contains(targets, c.target) {
 			c.stop()
-			c.saveMarker(false)
+			c.save(false, nil)
 		}
 	}
 	for _, t := range targets {
@@ -148,7 +148,7 @@ func (n *Notifier) Notified() (common []alarm.Notified) {
 			continue
 		}
 		common = slices.DeleteFunc(common, func(a alarm.Notified) bool {
-			return !slices.ContainsFunc(*notified, func(b alarm.Notified) bool { return a.Code == b.Code && a.Object == b.Object })
+			return !slices.ContainsFunc(*notified, a.IsSame)
 		})
 	}
 	return common

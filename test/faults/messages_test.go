@@ -24,8 +24,8 @@ import (
 // An entry without a code is a test message.
 
 const (
-	// mailTimeout allows for the slowest alert, CLUSTER_SILENT, and for a retry.
-	mailTimeout = 2 * time.Minute
+	// mailTimeout allows for the slowest alert, the end of an alarm from before a restart, and for a retry.
+	mailTimeout = 3 * time.Minute
 	// quietTime is how long no further mail may arrive. It exceeds the time for which an intermittent alarm stays
 	// raised after its cause has been reported as cleared, and the delay of the report of a blackout.
 	quietTime = 20 * time.Second
@@ -40,6 +40,14 @@ var commonFaults = map[string]func(s *mailSite) (repair func()){
 	"All three lose power":       func(s *mailSite) func() { return s.cutPower(rig.A, rig.B, rig.Arbitrator) },
 	"Both disks are full":        (*mailSite).fillDisks,
 
+	"The same, but A last": func(s *mailSite) func() {
+		restore := s.cutPower(s.standby, rig.Arbitrator)
+		s.kill(s.master)
+		return func() {
+			restore()
+			s.start(s.master)
+		}
+	},
 	"B reboots": func(s *mailSite) func() {
 		s.terminate(s.standby)
 		return func() { s.start(s.standby) }
