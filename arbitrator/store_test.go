@@ -151,6 +151,8 @@ func samples() (names []string, metas [][]byte) {
 	add("tainted", appendRecord(nil, &Record{Key: Key{77, 2, 3}, Term: 5, Tainted: true}))
 	add("retired", appendRecord(nil, &Record{Key: Key{77, 2, 3}, Retired: true}))
 	add("survivor", appendSurvivor(nil, &Survivor{Cluster: 77, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000, Expired: true, Superseded: id.UUID{0xb}}))
+	s.formerKey = peer.Key{4, 5, 6}
+	add("identity after a reset", s.identityOp().Meta)
 	return names, metas
 }
 

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -134,6 +135,7 @@ func TestRecord(t *testing.T) {
 	}
 	record(t, f, level4Commands(t))
 	record(t, f, level5Commands(t))
+	record(t, f, level6Commands(t))
 }
 
 // level4Commands returns the log of a rebuilt pair, in which the commands and fields of feature level 4 take effect.
@@ -175,6 +177,36 @@ func level5Commands(t *testing.T) []command.Envelope {
 		mustCommit(t, w, command.CreateAlarm{Alarm: meta.Alarm{Name: name, Table: tanks, Created: t0, Text: text}})
 	}
 	mustCommit(t, w, command.DropAlarm{Name: "dropped"})
+	return w.commands
+}
+
+// level6Commands returns the log of a cluster that rises to feature level 6 while an ordinary account owns the history of alarms.
+// The fast hashes of that level are in commandtest.All.
+func level6Commands(t *testing.T) []command.Envelope {
+	w := newChaos(t, 0)
+	bootstrap := w.commands[0].Command.(command.BootstrapCluster)
+	bootstrap.Level = level.Fifth
+	w.commands[0].Command = bootstrap
+	w.v.Level = level.Fifth
+
+	options := meta.DefaultOptions()
+	options.Vgroups = 1
+	account := command.CreateUser{Name: "ship", Hash: w.v.Users[0].Hash, Account: command.Account{CreateDB: new(true)}}
+	claim := command.CreateDatabase{Name: meta.AlarmDatabase, Owner: account.Name, Options: options, Hosts: [][]id.Host{{1}}}
+	mustCommit(t, w, account)
+	mustCommit(t, w, claim)
+	mustCommit(t, w, command.SetLevel{Level: level.Sixth})
+
+	account.Name = "restored"
+	mustCommit(t, w, command.RestoreUser{User: account, Grants: []meta.Grant{meta.OwnerGrant(meta.AlarmDatabase)}})
+	w.commit(claim) // the refusal is recorded too
+
+	alarm := meta.Alarm{Name: "full", Table: sql.TableName{Database: "plant", Name: "tanks"}, Created: t0, Stored: t0, Restored: true}
+	for _, condition := range []string{"level > 90", "level SILENT FOR 5m"} {
+		alarm.Text = meta.SQL("CREATE ALARM full ON plant.tanks WHEN " + condition)
+		alarm.Stored = alarm.Stored.Add(time.Hour)
+		mustCommit(t, w, command.CreateAlarm{Alarm: alarm, OrReplace: true})
+	}
 	return w.commands
 }
 

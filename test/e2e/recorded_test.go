@@ -99,9 +99,14 @@ func readRecording(t *testing.T, archive string) {
 		return
 	}
 	checkLevel4State(t, ship, dir)
-	if release != "0.4.0" {
-		checkLevel5State(t, dir)
+	if release == "0.4.0" {
+		return
 	}
+	checkLevel5State(t, dir)
+	if release == "0.5.0" {
+		return
+	}
+	checkLevel6State(t, dir)
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
@@ -183,6 +188,7 @@ func TestRecordCluster(t *testing.T) {
 	backUpLevel3(t, a, filepath.Join(dir, level3Base), filepath.Join(dir, level3Backup))
 	recordLevel4State(t, ship, dir)
 	depot := recordLevel5State(t, dir)
+	cellar := recordLevel6State(t, dir)
 	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
@@ -190,7 +196,7 @@ func TestRecordCluster(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot}
+	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot, level6Data: cellar}
 	for _, p := range machines {
 		p.StopWith(syscall.SIGKILL)
 	}
