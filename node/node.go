@@ -67,6 +67,8 @@ type Config struct {
 	// Heartbeat, if not nil, is the watchdog heartbeat. It is called every heartbeatInterval with a status
 	// line, unless the consensus loop is stuck.
 	Heartbeat func(activity string)
+	// Status, if not nil, receives a status line during the start. Unlike Heartbeat, it does not start the watchdog.
+	Status func(activity string)
 	// Flush is called before a panic in a component ends the process. It waits briefly for
 	// queued log messages to be written.
 	Flush func()
@@ -183,7 +185,7 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 		components: newComponents(log, config.Flush),
 		rejections: make(chan staleRejection, 1),
 		pause:      loop.NewWaker(),
-		retrier:    &reread.Retrier{Log: log, Status: config.Heartbeat},
+		retrier:    &reread.Retrier{Log: log, Status: config.Status},
 	}
 	if err := n.open(ctx); err != nil {
 		n.close()

@@ -142,7 +142,7 @@ func openStore(ctx context.Context, dir string, log *slog.Logger) (*arbitrator.S
 
 	files, err := wal.DirFS(dir)
 	if err == nil {
-		retrier := &reread.Retrier{Log: log, Status: func(line string) { sdNotify(daemon.SdNotifyWatchdog+"\nSTATUS="+line, log) }}
+		retrier := &reread.Retrier{Log: log, Status: func(line string) { sdNotify("STATUS="+line, log) }}
 		open := func(options wal.Options) (*arbitrator.Store, error) { return arbitrator.OpenStore(files, options) }
 		var store *arbitrator.Store
 		if store, err = reread.OpenWAL(ctx, retrier, arbitrator.StoreOptions(), open); err == nil {

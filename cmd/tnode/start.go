@@ -124,6 +124,7 @@ func start(c *cli.Context) error {
 		Config: config, Secrets: secrets, NewCluster: c.Bool("new-cluster"), TrustDirectory: c.Bool("trust-directory"),
 		Ready:     func() { notify(daemon.SdNotifyReady) },
 		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
+		Status:    func(activity string) { notify("STATUS=" + activity) },
 		Flush:     flush,
 
 		ConfigDir:    configDir,

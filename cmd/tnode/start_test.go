@@ -1,13 +1,17 @@
 package main
 
 import (
+	"errors"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
@@ -52,6 +56,37 @@ func TestSecondSignalKills(t *testing.T) {
 	t.Error("the process ignored repeated SIGTERM")
 	_ = host.Process.Kill()
 	<-ended
+}
+
+// The first WATCHDOG=1 starts the watchdog of systemd, even before READY=1. A disk takes many seconds to
+// give up on a bad sector, so systemd would kill every start before the host can repair itself.
+func TestReadErrorDoesNotStartWatchdog(t *testing.T) {
+	h := programs.NewHost(t, "", "")
+	const unreadable = "/proc/self/mem" // at its start
+	dataDir := filepath.Join(h.Dir, "data")
+	if err := errors.Join(os.MkdirAll(dataDir, 0o700), os.Symlink(unreadable, filepath.Join(dataDir, "clock"))); err != nil {
+		t.Fatal(err)
+	}
+
+	socket := "@notify-" + h.Peer
+	systemd, err := net.ListenPacket("unixgram", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer systemd.Close()
+	h.BinDir, h.Name = filepath.Split(os.Args[0])
+	h.Env = append(h.Env, "RUN_AS_TNODE=1", "NOTIFY_SOCKET="+socket)
+	h.Start()
+
+	if err := systemd.SetReadDeadline(time.Now().Add(wait.Limit)); err != nil {
+		t.Fatal(err)
+	}
+	buffer := make([]byte, 4096)
+	n, _, err := systemd.ReadFrom(buffer)
+	state := string(buffer[:n])
+	if !strings.Contains(state, "STATUS=a disk read has failed") || strings.Contains(state, "WATCHDOG") {
+		t.Errorf("got %q, %v; want only the status", state, err)
+	}
 }
 
 // TestChooseMaxProcs checks that a host has a spare thread, unless GOMAXPROCS is set.

@@ -32,7 +32,8 @@ const (
 // A nil Retrier repeats nothing.
 type Retrier struct {
 	Log *slog.Logger
-	// Status, if not nil, receives a line for the service manager after each failed attempt.
+	// Status, if not nil, receives a line for the service manager after each failed attempt. It must not
+	// notify the watchdog: that starts its timer, and one attempt at a bad sector can take longer.
 	Status func(line string)
 
 	spent time.Duration
