@@ -69,6 +69,21 @@ func TestInitTLS(t *testing.T) {
 	}
 }
 
+// The service's user may own the configuration, as in the image, and must not choose a file that root writes.
+func TestOnlyTheFlagPlacesANewCAElsewhere(t *testing.T) {
+	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "site.key")
+	vtest.Must(t, os.WriteFile(filepath.Join(dir, conf.FileName), []byte("tlsCAKey "+key+"\n"), 0o600))
+	mustRunTnode(t, "init", "-c", dir, "--tls", "localhost")
+	if exists(key) {
+		t.Fatal("the file that tlsCAKey names was created")
+	}
+
+	mustRunTnode(t, "init", "-c", dir, "--tls", "--ca-key", key)
+	if !exists(key) {
+		t.Error("the file of --ca-key was not created")
+	}
+}
+
 // A host of release 0.4.0 could not serve the new name.
 func TestNamesAreAddedOnlyAfterTheUpgrade(t *testing.T) {
 	dir, data := t.TempDir(), t.TempDir()
