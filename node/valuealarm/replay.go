@@ -78,6 +78,9 @@ func (r *replay) trackOf(child string, u *rule) *track {
 func (r *replay) rewind(t *track, u *rule) {
 	t.machine = newMachine(&u.timing, t.settled, r.from-1)
 	t.rule, t.heldThen = u, t.held
+	if t.phase == raised { // lookBack skips a raised series, so its FOR may have begun before held
+		t.heldThen = 0
+	}
 	t.isOut, t.recorded, t.resumeAt = false, nil, 0
 	r.reader.memory.Charge(trackBytes)
 }

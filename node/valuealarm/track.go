@@ -18,7 +18,7 @@ type track struct {
 
 	// These fields belong to the current pass.
 	rule     *rule
-	heldThen int64    // position.held at the end of the previous pass's settled time
+	heldThen int64    // position.held at the end of the previous pass's settled time; zero if it was raised then
 	isOut    bool     // the tags of the series rule the condition out
 	recorded []change // what the history has for the replayed time, in time order
 	resumeAt int64    // the start of the first trip that is left to a later pass, or zero

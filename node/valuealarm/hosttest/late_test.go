@@ -216,3 +216,22 @@ func TestAlarmAtHub(t *testing.T) {
 	programs.Query(t, chief, "CLEAR ALARM other")
 	programs.Query(t, chief, "DROP ALARM other")
 }
+
+// A watcher that finds a series raised does not know when its FOR began. A replay from within that FOR must find out.
+func TestBacklogConfirmsTripAfterReload(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(40*time.Minute, "cold,room=3 temp=12"), s.ago(20*time.Minute, "cold,room=3 temp=12"))
+	s.create("too_warm ON plant.cold WHEN temp > 8 FOR 30m")
+	s.expectSubjects("raised: too_warm room=3 (late)")
+
+	// The new watcher must not replay the first rows, as it would within seconds of their arrival.
+	forgotten := time.Now().Add(15 * time.Second).UnixNano()
+	s.AwaitCells(fmt.Sprint("SELECT MAX(CAST(checked AS BIGINT)) > ", forgotten, " FROM alarm_log.uptime"), "true")
+	s.create("too_cold ON plant.cold WHEN temp < 0")
+	s.awaitReplay()
+
+	s.write(s.ago(15*time.Minute, "cold,room=3 temp=12"), "cold,room=3 temp=12")
+	s.awaitPass()
+	s.expectSubjects()
+	s.expectHistory("room=3", "raised 10m0s")
+}
