@@ -14,7 +14,7 @@ func TestPunctualWriteRemovesExpiredNotes(t *testing.T) {
 		view, release, err := a.View()
 		vtest.Must(t, err)
 		defer release()
-		return len(view.LateRows([]*catalog.Table{view.Catalog().Table("x")}, 0, 0).Tables)
+		return len(view.LateRows(listOf(view.Catalog().Table("x")), 0, 0).Tables)
 	}
 	if notedTables() != 1 {
 		t.Fatal("the late rows have no notes")
@@ -25,4 +25,26 @@ func TestPunctualWriteRemovesExpiredNotes(t *testing.T) {
 	if notedTables() != 0 {
 		t.Error("the notes remain after an hour")
 	}
+}
+
+func TestTableCreatedDuringListingKeepsItsNotes(t *testing.T) {
+	a := newAgingLeader(t, testConfig(t.TempDir()))
+	view, release, err := a.View()
+	vtest.Must(t, err)
+	defer release()
+
+	a.wall = a.wall.Add(time.Hour)
+	first := view.LateRows(func() []*catalog.Table {
+		write(t, a.Vnode, createSensor("new"))
+		write(t, a.Vnode, insertInto("new", 0, 1, 1))
+		return nil
+	}, 0, 0)
+
+	if next := view.LateRows(listOf(view.Catalog().Table("new")), first.Until, 0); len(next.Tables) != 1 {
+		t.Errorf("the next call returns %+v, want the late row of the new table", next)
+	}
+}
+
+func listOf(tables ...*catalog.Table) func() []*catalog.Table {
+	return func() []*catalog.Table { return tables }
 }

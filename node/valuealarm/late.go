@@ -102,20 +102,28 @@ func (s *Service) serveLate(ctx context.Context, g id.Group, r lateRequest) (pag
 	}
 	defer release()
 
-	var tables []*catalog.Table
-	if t := view.Catalog().Table(r.Table); t != nil {
-		tables = append(tables, t)
-	} else if stable := view.Catalog().Stable(r.Table); stable != nil {
-		for t := range view.Catalog().SelectChildren(stable, catalog.Selection{From: r.From}) {
+	tables := func() (list []*catalog.Table) {
+		list, page.Next = listTables(view.Catalog(), r)
+		return list
+	}
+	page.LateRows = view.LateRows(tables, r.After, r.RevisedAfter)
+	return page, nil
+}
+
+// listTables returns the tables of one page, and its latePage.Next.
+func listTables(c *catalog.Catalog, r lateRequest) (tables []*catalog.Table, next string) {
+	if t := c.Table(r.Table); t != nil {
+		return []*catalog.Table{t}, ""
+	}
+	if stable := c.Stable(r.Table); stable != nil {
+		for t := range c.SelectChildren(stable, catalog.Selection{From: r.From}) {
 			if len(tables) == latePageTables {
-				page.Next = t.Name
-				break
+				return tables, t.Name
 			}
 			tables = append(tables, t)
 		}
 	}
-	page.LateRows = view.LateRows(tables, r.After, r.RevisedAfter)
-	return page, nil
+	return tables, ""
 }
 
 // collectDebts asks the vgroups what has changed, and sets p.revised and p.removed. It must run after the window was read: a row

@@ -172,12 +172,16 @@ type LateTable struct {
 	Removed  hlc.Timestamp `json:",omitempty"` // the same without SET TAG
 }
 
-// LateRows returns those of tables that have received late rows since after, or were revised since revisedAfter.
+// LateRows returns the tables of list that have received late rows since after, or were revised since revisedAfter.
 // Both bounds are exclusive. If the notes are incomplete, it returns all revised tables.
-func (v *LiveView) LateRows(tables []*catalog.Table, after, revisedAfter hlc.Timestamp) LateRows {
+func (v *LiveView) LateRows(list func() []*catalog.Table, after, revisedAfter hlc.Timestamp) LateRows {
+	// The list may lack a table that Apply creates meanwhile, so the next call must start before that entry.
+	listedAt := v.Applied().HLCTime
+	tables := list()
+
 	arrivals := make([][]Arrival, len(tables))
 	v.store.Lock()
-	result := LateRows{Complete: v.late.completeAfter <= after, Until: max(v.Applied().HLCTime, v.late.completeAfter)}
+	result := LateRows{Complete: v.late.completeAfter <= after, Until: max(listedAt, v.late.completeAfter)}
 	for i, t := range tables {
 		for _, arrival := range v.late.tables[t.ID] {
 			if arrival.At > after {
