@@ -230,6 +230,7 @@ func withExitCode(err error) error {
 	switch {
 	case err == nil:
 		return nil
+
 	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure:
 		if strings.Contains(refused.Text, errcode.LoginThrottled) {
 			return fmt.Errorf("%w: your password was not checked, and may be right; on a data host, root need not wait (sudo)", err)
@@ -238,6 +239,7 @@ func withExitCode(err error) error {
 			"on a data host, root needs none (sudo); if it is lost or was never set, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err
+
 	case errors.As(err, new(x509.HostnameError)):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: give -h a name that the certificate covers", err)}
 	case certs.IsOutdated(err):
@@ -246,6 +248,7 @@ func withExitCode(err error) error {
 		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, "+
 			"--tls for TLS with the system CAs, or neither for no encryption; "+
 			"if the host requires a client certificate, add --cert and --key", err)}
+
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*shell.UnavailableError)):
 		return &exitError{exitUnreachable, err}
 	case errors.As(err, &unreachable):

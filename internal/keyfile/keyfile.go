@@ -64,6 +64,7 @@ func readPrivate(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read key file: %w", err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, fmt.Errorf("read key file: %w", err)
@@ -72,6 +73,7 @@ func readPrivate(path string) ([]byte, error) {
 		return nil, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; "+
 			"if another user may have read it, create a new key", path, info.Mode().Perm(), path)
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
 	if err != nil {
 		return nil, fmt.Errorf("read key file: %w", err)

@@ -210,9 +210,11 @@ func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err 
 		}
 		n.awaitCouriers(ctx, targets)
 	}
+
 	limited, cancel := context.WithTimeout(ctx, TestTimeout)
 	defer cancel()
 	m := testMessage(n.Duty(), "this is a test of the alerts", "nothing")
+
 	results := make([]Result, len(targets))
 	var sends sync.WaitGroup
 	for i, t := range targets {
