@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -100,4 +102,24 @@ func TestUnclearedFormat(t *testing.T) {
 	if got := newCourier(n, c.target).listUncleared(); !slices.Equal(got, want) {
 		t.Errorf("read %+v, want %+v", got, want)
 	}
+}
+
+// FuzzUncleared checks that no saved list keeps a new alarm from being sent.
+func FuzzUncleared(tf *testing.F) {
+	n := &Notifier{Dir: tf.TempDir(), Log: slog.New(slog.DiscardHandler)}
+	f := fuzz.WithMutations(tf)
+	f.Add([]byte(`[{"Code":"HOST_OFFLINE","Object":"dnode 2","Since":"2027-01-03T04:05:06Z","Title":"dnode 2 (b:6030)"}]`))
+	f.Fuzz(func(t *testing.T, content []byte) {
+		c := newCourier(n, Target{Command: "notify"})
+		if err := os.WriteFile(c.unclearedPath(), checkfile.Encode(unclearedMagic, content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.load()
+
+		for _, sent := range c.listUncleared() {
+			if c.clusterLedger.IsNotified(sent.Alarm()) || c.localLedger.IsNotified(sent.Alarm()) {
+				t.Errorf("%+v counts as sent", sent)
+			}
+		}
+	})
 }
