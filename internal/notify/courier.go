@@ -154,6 +154,7 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 		c.responsibleSince = time.Now()
 	case time.Since(c.responsibleSince) >= takeoverDelay:
 		raised := slices.DeleteFunc(slices.Clone(active), duty.isPathFailure)
+		raised = append(raised, ofOfflineHosts(&c.clusterLedger, active)...)
 		attempted = c.target.GetsAlerts() && c.sendNext(ctx, &c.clusterLedger, raised)
 		attempted = c.sendValueAlert(ctx) || attempted
 	}
@@ -204,14 +205,25 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 		}
 	}
 
-	// The findings of a host vanish when it stops reporting, which does not mean that its path works.
+	// Without a leader, the findings of all other hosts vanish, which does not mean that their paths work.
 	for _, sent := range c.localLedger.Notified() {
-		silent := leaderless || hasAlarm(active, sent.Object, alarm.HostOffline, alarm.HostDown)
-		if sent.Code == alarm.AlertFails && silent {
-			local = append(local, alarm.Alarm{Finding: alarm.Finding{Code: sent.Code, Object: sent.Object}})
+		if sent.Code == alarm.AlertFails && leaderless {
+			local = append(local, sent.Alarm())
 		}
 	}
-	return local
+	return append(local, ofOfflineHosts(&c.localLedger, active)...)
+}
+
+// ofOfflineHosts returns the notified alarms about hosts that are offline. The findings of such a host
+// vanish although its disk may still be full, so these alarms must not end before it is back or removed.
+func ofOfflineHosts(l *alarm.Ledger, active []alarm.Alarm) (held []alarm.Alarm) {
+	offline := []alarm.Code{alarm.HostOffline, alarm.HostDown}
+	for _, sent := range l.Notified() {
+		if hasAlarm(active, sent.Object, offline...) && !slices.Contains(offline, sent.Code) {
+			held = append(held, sent.Alarm())
+		}
+	}
+	return held
 }
 
 // reportsFailure reports whether c sends the failure a of this or another host.

@@ -412,3 +412,32 @@ func TestPastFaultIsSentOnce(t *testing.T) {
 		}
 	})
 }
+
+// A full disk is not repaired by switching its host off.
+func TestAlarmOfOfflineHostDoesNotEnd(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		command, received := writeAlertScript(t, printAlert)
+		synctest.Test(t, func(t *testing.T) {
+			p, dir := &notifierPair{}, t.TempDir()
+			stop := p.start(t, 2, dir, command)
+			p.set(2, alarm.DiskFull)
+			time.Sleep(time.Minute)
+
+			p.set(2, alarm.HostOffline)
+			if restarts {
+				stop()
+				p.start(t, 2, dir, command)
+			}
+			time.Sleep(10 * time.Minute)
+			if strings.Contains(received(), "cleared") {
+				t.Errorf("restart %t, while the host is offline: got\n%s", restarts, received())
+			}
+
+			p.set(2)
+			time.Sleep(time.Minute)
+			if strings.Count(received(), "cleared") != 2 {
+				t.Errorf("restart %t, after its return: got\n%s", restarts, received())
+			}
+		})
+	}
+}

@@ -70,6 +70,7 @@ func (c *courier) sendRestored(ctx context.Context, duty Duty, active []alarm.Al
 			mayLast = append(mayLast, a)
 		}
 	}
+	mayLast = append(mayLast, ofOfflineHosts(&c.restoredLedger, active)...)
 	return c.sendNext(ctx, &c.restoredLedger, mayLast)
 }
 
