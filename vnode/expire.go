@@ -28,6 +28,7 @@ const (
 // tableSweep is the progress of the passes. It is not replicated.
 type tableSweep struct {
 	next  catalog.ObjectID // where the current pass continues; zero between passes
+	until catalog.ObjectID // the tables from this ID on are newer than the current pass
 	ended time.Time        // the end of the last pass
 	keep  time.Duration    // the KEEP when the latest pass began
 }
@@ -57,8 +58,13 @@ func (v *Vnode) ExpireTables(ctx context.Context, approve ExpiryFilter) (more bo
 
 	err = v.WithView(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		began := time.Now()
+		if sweep.next == 0 {
+			sweep.until = catalog.ObjectID(view.Applied().Index+1) << catalog.PositionBits
+		}
+
+		// A pass that followed the new tables might never end, and so never return to those that it has skipped.
 		page := view.ObjectIDs(sweep.next, sweepPageTables)
-		more = len(page) == sweepPageTables
+		more = len(page) == sweepPageTables && page[len(page)-1] < sweep.until
 		if more {
 			sweep.next = page[len(page)-1] + 1
 		} else {

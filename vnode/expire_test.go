@@ -87,6 +87,26 @@ func TestExpiryReturnsMemoryAndDisk(t *testing.T) {
 	}
 }
 
+func TestExpiryPassEndsWhileTablesArrive(t *testing.T) {
+	a, _ := newExpiringSites(t)
+	for turn := range 3 {
+		var in op.Insert
+		for i := range sweepPageTables {
+			rows := a.currentPump().Tables[0]
+			rows.Table = fmt.Sprint("t", turn, "_", i)
+			in.Tables = append(in.Tables, rows)
+		}
+		a.run(in)
+
+		more, err := a.ExpireTables(t.Context(), nil)
+		must(t, err)
+		if !more {
+			return
+		}
+	}
+	t.Error("the pass has not ended, although it has visited all tables that existed at its start")
+}
+
 // A change between the mark and the removal keeps the table, also on replicas that restart or receive a
 // snapshot at that moment.
 func TestExpirySparesChangedTable(t *testing.T) {
