@@ -55,7 +55,11 @@ type sample struct {
 	at          int64
 	when, until truth
 	values      []sql.Value // of the fields that the alarm reads
+	lacksInput  bool        // one of those fields, or a tag that the alarm reads, has no value
 }
+
+// isBad reports whether s is known to keep a raised alarm from clearing.
+func (s sample) isBad() bool { return s.when == holds || s.until == fails }
 
 // An event is a start or an end of an alarm.
 type event struct {
@@ -113,8 +117,9 @@ type machine struct {
 	unread    []state // the recorded events that the replay has not reached, in time order
 	wasRaised bool    // according to the history, at the time that the replay has reached
 
-	last   sample
-	events []event
+	last      sample
+	recovered bool // see noteRecovery
+	events    []event
 }
 
 func newMachine(t *timing, start position, floor int64) machine {
@@ -144,9 +149,19 @@ func (m *machine) observe(s sample) {
 	if s.at > m.floor {
 		m.advance(s.at, s.at)
 	}
+	m.noteRecovery(s)
 	s.values = append(m.last.values[:0], s.values...)
 	m.last = s
 	m.hold(s.at, s.when)
+}
+
+// noteRecovery updates m.recovered, which says that a row has ended the fault although a condition is unknown.
+// For example, t1 > 8 OR t2 > 8 never fails on a device without t2, but becomes unknown when t1 is good again.
+// An expired value cannot cause such a change, because it is missing from all samples of a replay.
+func (m *machine) noteRecovery(next sample) {
+	whenEnds := m.last.when == holds && next.when == unknown
+	untilEnds := m.last.until == fails && next.until == unknown
+	m.recovered = (m.recovered || whenEnds || untilEnds) && next.lacksInput && !next.isBad()
 }
 
 // hold updates held for the result of WHEN in a row.
@@ -235,7 +250,7 @@ func (m *machine) nextEnd() int64 {
 	if m.silent {
 		isGood = m.last.at > m.since && m.due(m.last.at) > at
 	}
-	if !isGood {
+	if !isGood && !m.recovered {
 		return never
 	}
 	return at
@@ -265,10 +280,10 @@ func (m *machine) follow(recorded state) {
 	switch recorded.phase {
 	case raised:
 		wasDue := m.held != 0 && m.held+m.delay <= recorded.since // m may be waiting for a late sender
-		stays = isChange && (isFrozen || wasDue || m.last.when == unknown)
+		mayHaveHeld := m.last.when == unknown && !m.recovered
+		stays = isChange && (isFrozen || wasDue || mayHaveHeld)
 	case normal:
-		mayBeGood := m.last.when != holds && m.last.until != fails
-		stays = isChange && (isFrozen || mayBeGood)
+		stays = isChange && (isFrozen || !m.last.isBad())
 	}
 
 	if stays && recorded.since > m.since {

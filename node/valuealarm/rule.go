@@ -35,7 +35,8 @@ type rule struct {
 
 	when, until *expr.Expr
 	scope       *expr.Expr // the result of scopeOf, or nil
-	fields      []int      // the indexes of its fields in reader.inputs
+	inputs      []int      // the indexes of its fields and tags in reader.inputs
+	fields      []int      // the same without the tags
 	timed       int        // the index in reader.timed of the field that SILENT watches, or -1
 
 	results results     // for the current batch; zero until sample needs them
@@ -154,6 +155,7 @@ func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
 	}
 
 	index = addOnce(&r.inputs, in)
+	addOnce(&u.inputs, index)
 	if in.tag == noTag {
 		addOnce(&u.fields, index)
 	}
@@ -202,6 +204,7 @@ func (u *rule) sample(b *batch, row int) (_ sample, isOut bool) {
 		return s, true
 	}
 	s.when, s.until = truthAt(u.results.when, row), truthAt(u.results.until, row)
+	s.lacksInput = slices.ContainsFunc(u.inputs, func(i int) bool { return b.Columns[i].Nulls.Get(row) })
 	return s, false
 }
 

@@ -42,6 +42,49 @@ func TestOnlyGoodValuesClear(t *testing.T) {
 	s.expectHistory("area=a, pump=standing", "raised now, gone now")
 }
 
+// An OR with a missing side holds or is unknown, but never fails.
+func TestAlarmClearsWithoutOtherInputs(t *testing.T) {
+	for name, c := range map[string]struct{ condition, want string }{
+		"a field":       {"t1 > 8 OR t2 > 8", "raised 50m0s, cleared 40m0s, raised 20m0s, cleared now"},
+		"a tag":         {"t1 > hi OR t1 < lo", "raised 50m0s, cleared 40m0s, raised 20m0s, cleared now"},
+		"a deadband":    {"t1 > 8 OR t2 > 8 UNTIL t1 < 6 AND t2 < 6", "raised 50m0s, cleared 30m0s, raised 20m0s, cleared now"},
+		"UNTIL is kept": {"t1 > 8 UNTIL t2 < 6", "raised 50m0s"},
+		"no result":     {"SQRT(t1 - 8) > 0", "raised 50m0s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startSite(t, 1)
+			s.Exec("CREATE STABLE plant.rooms (ts TIMESTAMP, t1 INT, t2 INT) TAGS (hi INT, lo INT)",
+				"CREATE TABLE plant.r USING plant.rooms (hi) TAGS (8)")
+			s.create("warm ON plant.rooms WHEN " + c.condition)
+
+			insert := "INSERT INTO plant.r (ts, t1) VALUES"
+			for i, t1 := range []int{9, 7, 5, 9} {
+				insert += fmt.Sprintf(" (%d, %d)", s.began.Add(-time.Duration(50-10*i)*time.Minute).UnixMilli(), t1)
+			}
+			s.Exec(insert)
+			s.awaitPass()
+			s.Exec("INSERT INTO plant.r (ts, t1) VALUES (NOW, 5)")
+			s.awaitPass()
+			s.restart()
+			s.awaitReplay()
+			s.expectHistory("r, hi=8", c.want)
+		})
+	}
+}
+
+// The other probe does not say that the one whose value has expired is good again.
+func TestExpiredSideOfOrClearsNothing(t *testing.T) {
+	s := startSite(t, 1)
+	s.write(s.ago(5*24*time.Hour, "rooms,room=1 t2=9"), "rooms,room=1 t1=5")
+	s.create("warm ON plant.rooms WHEN t1 > 8 OR t2 > 8")
+
+	s.Exec("ALTER DATABASE plant KEEP 4d")
+	s.AwaitCells("SELECT t2 FROM plant.rooms WHERE t2 > 8", "")
+	s.write("rooms,room=1 t1=4")
+	s.awaitPass()
+	s.expectActive("room=1")
+}
+
 func TestDroppedSeriesIsGone(t *testing.T) {
 	s := startSite(t, 1)
 	s.Exec("CREATE STABLE plant.tanks (ts TIMESTAMP, level INT) TAGS (n INT)", "INSERT INTO plant.t USING plant.tanks TAGS (1) VALUES (NOW, 95)",
