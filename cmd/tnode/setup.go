@@ -89,12 +89,17 @@ func openDraft(c *cli.Context) (*draft, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find configuration: %w", err)
 	}
-	text, err := os.ReadFile(path)
+
+	d := &draft{path: path, files: map[string][]byte{}}
+	err = d.asOwner(func() error {
+		text, err := os.ReadFile(path)
+		d.text = cmp.Or(string(text), conf.File())
+		return err
+	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}
 
-	d := &draft{path: path, text: cmp.Or(string(text), conf.File()), files: map[string][]byte{}}
 	if path == conf.DefaultFile && !c.Bool("no-start") {
 		d.systemd = exists("/run/systemd/system") && systemctl(c.Context, "cat", "tnoded") == nil
 	}

@@ -161,9 +161,12 @@ func TestRootFollowsNoLinkOfTheService(t *testing.T) {
 	text, err := os.ReadFile(key)
 	vtest.Must(t, errors.Join(err, os.Chmod(filepath.Dir(dir), 0o755), os.Chown(dir, service, service))) //nolint:gosec // for the service
 
-	for _, name := range []string{"ca.key", "ca.key.new"} {
+	notes := filepath.Join(secret, "notes")
+	vtest.Must(t, os.WriteFile(notes, []byte("# a secret that is also a valid configuration\n"), 0o600))
+
+	for name, target := range map[string]string{"ca.key": key, "ca.key.new": key, "tnode.cfg": notes} {
 		link := filepath.Join(dir, name)
-		vtest.Must(t, os.Symlink(key, link))
+		vtest.Must(t, os.Symlink(target, link))
 		if code, out := initIn(dir); code == 0 || !strings.Contains(out, "permission denied") {
 			t.Errorf("with the link %s: code %d, %s", name, code, out)
 		}
