@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -214,12 +215,16 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 	return append(local, ofOfflineHosts(&c.localLedger, active)...)
 }
 
-// ofOfflineHosts returns the notified alarms about hosts that are offline. The findings of such a host
+// ofOfflineHosts returns the notified alarms about offline hosts and their replicas. The findings of such a host
 // vanish although its disk may still be full, so these alarms must not end before it is back or removed.
 func ofOfflineHosts(l *alarm.Ledger, active []alarm.Alarm) (held []alarm.Alarm) {
 	offline := []alarm.Code{alarm.HostOffline, alarm.HostDown}
 	for _, sent := range l.Notified() {
-		if hasAlarm(active, sent.Object, offline...) && !slices.Contains(offline, sent.Code) {
+		host := sent.Object
+		if _, place, isReplica := strings.Cut(host, " on "); isReplica { // such as "vgroup 2 on dnode 1"
+			host = place
+		}
+		if hasAlarm(active, host, offline...) && !slices.Contains(offline, sent.Code) {
 			held = append(held, sent.Alarm())
 		}
 	}

@@ -441,3 +441,15 @@ func TestAlarmOfOfflineHostDoesNotEnd(t *testing.T) {
 		})
 	}
 }
+
+// A damaged disk is not repaired by switching its host off either.
+func TestAlarmOfOfflineReplicaDoesNotEnd(t *testing.T) {
+	var l alarm.Ledger
+	l.Adopt([]alarm.Notified{{Code: alarm.Faulty, Object: "vgroup 2 on dnode 1"}, {Code: alarm.Faulty, Object: "vgroup 2 on dnode 11"}})
+	offline := alarm.Alarm{Finding: alarm.Finding{Code: alarm.HostOffline, Object: "dnode 1"}}
+
+	held := ofOfflineHosts(&l, []alarm.Alarm{offline})
+	if len(held) != 1 || held[0].Object != "vgroup 2 on dnode 1" {
+		t.Errorf("got %v, want only the replica on dnode 1", held)
+	}
+}
