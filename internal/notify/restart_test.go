@@ -106,10 +106,10 @@ func TestUnclearedFormat(t *testing.T) {
 
 // FuzzUncleared checks that no saved list keeps a new alarm from being sent.
 func FuzzUncleared(tf *testing.F) {
-	n := &Notifier{Dir: tf.TempDir(), Log: slog.New(slog.DiscardHandler)}
 	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`[{"Code":"HOST_OFFLINE","Object":"dnode 2","Since":"2027-01-03T04:05:06Z","Title":"dnode 2 (b:6030)"}]`))
 	f.Fuzz(func(t *testing.T, content []byte) {
+		n := &Notifier{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
 		c := newCourier(n, Target{Command: "notify"})
 		if err := os.WriteFile(c.unclearedPath(), checkfile.Encode(unclearedMagic, content), 0o600); err != nil {
 			t.Fatal(err)
