@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
@@ -17,9 +18,11 @@ type subscription struct {
 
 const (
 	messagesPerBatch = 100
-	firstMessageMs   = 1798416000000 // a full hour; message n is n milliseconds later
 	countMessages    = `tnode sql -s "SELECT CONCAT('rows=', CAST(COUNT(*) AS VARCHAR(9)), '.') FROM plant.pumps"`
 )
+
+// firstMessageMs is a full hour, and message n is n milliseconds later. A new alarm ignores a series after seven days.
+var firstMessageMs = time.Now().Add(-48 * time.Hour).Truncate(time.Hour).UnixMilli()
 
 var clientIDLine = regexp.MustCompile(`client_id = ".+"`)
 
