@@ -30,15 +30,20 @@ func TestBadNight(t *testing.T) {
 	s.setUpAsInReadme()
 	s.client = s.clients(s.trusted())
 	tank := s.startTank()
+	must(t, s.client, "CREATE TABLE plant.notes (ts TIMESTAMP, note VARCHAR(20))")
 	must(t, s.client, "CREATE ALARM tank_full ON plant.tanks WHEN level > 90 FOR 10s UNTIL level < 85")
 	s.awaitOutput(rig.A, "tnode sql -s 'SHOW ALARM RULES'", "ready")
 	s.awaitHealthy(s.client)
 	s.takeMail()
 
-	// The other host has the rows that the master's disk forgets. Telegraf does not send them again.
+	// A host announces its last write every 5 s. If the arbitrator heard of one that is then forgotten, it would refuse that host (R42).
 	liar := s.master(s.client)
 	honest := dataHosts[1-slices.Index(dataHosts, liar)]
 	s.must(s.Cut(rig.Arbitrator))
+	time.Sleep(2 * forgottenTime)
+
+	// The master's disk forgets this acknowledged row, and no client sends it again.
+	must(t, s.client, "INSERT INTO plant.notes VALUES (NOW, 'the last row')")
 	random := rand.New(rand.NewPCG(seeds.Base(), 0))
 	s.disks[liar].PowerOff(powercut.Loss{Forget: forgottenTime}, random)
 	s.disks[honest].PowerOff(powercut.Loss{}, random)
@@ -62,6 +67,7 @@ func TestBadNight(t *testing.T) {
 
 	s.awaitHealthy(s.client)
 	tank.awaitAllReadings()
+	s.awaitOutput(liar, "tnode sql -s 'SELECT note FROM plant.notes'", "the last row")
 	s.checkReplicas()
 	s.checkMailsOfTheNight()
 }
