@@ -8,14 +8,20 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // crashDuringDelete sends a DELETE, and crashes and restarts the master once it has begun an attempt.
 // It does nothing to the master if the DELETE ends first.
 func crashDuringDelete(t *testing.T, p *cluster, statement string) {
 	master := p.Hosts[p.Master("d")]
-	c, answered := dialLongTimeout(t, master), make(chan struct{})
+	config := client.DefaultConfig()
+	config.Timeout, config.TryTimeout = wait.Limit, wait.Limit // a busy machine needs over 30 s to plan the statement
+	c, answered := programs.DialWith(t, config, master), make(chan struct{})
+
 	stop := loop.Go(t.Context(), func(ctx context.Context) {
 		defer close(answered)
 		c.Exec(ctx, statement)
