@@ -16,7 +16,7 @@ require (
 	github.com/emersion/go-smtp v0.25.0
 	github.com/go-rod/rod v0.116.2
 	github.com/google/btree v1.1.3
-	github.com/hanwen/go-fuse/v2 v2.12.1
+	github.com/hanwen/go-fuse/v2 v2.11.0 // v2.12 does not compile for 32-bit ARM, where "make test-release" runs tests
 	github.com/hashicorp/memberlist v0.7.0
 	github.com/hashicorp/serf v0.11.0
 	github.com/influxdata/influxql v1.1.0
