@@ -8,7 +8,7 @@ import (
 
 // CallSighting asks an arbitrator about another host of the caller's cluster, so that alarms can tell a cut
 // link from a failed host. No vote depends on it. The request is a SightingRequest, and the response a
-// Sighting, both in JSON. An arbitrator of release 0.5.0 responds with ErrNoMethod.
+// Sighting, both in JSON.
 const CallSighting = "arbitrator.sighting"
 
 // A SightingRequest names a host, and how recent its last message must be.

@@ -30,7 +30,7 @@ const (
 const Newest = Sixth
 
 // OldestPeer is the level of the oldest program that this one connects to: the previous release.
-const OldestPeer = Fifth
+const OldestPeer = Sixth
 
 // OldestData is the level of the oldest data directory or backup that this program reads.
 // Unlike OldestPeer, it does not rise with a release, because a backup must stay readable for years.

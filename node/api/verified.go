@@ -4,15 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"maps"
-	"net/netip"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file keeps the correct credentials of an Authenticator, and passes them between the data hosts.
 // Otherwise a new master would hash, one after the other, all passwords that lack a fast hash: the typed
-// ones, and during an upgrade from release 0.5.0 also those of all collectors.
+// ones, and generated ones of release 0.5.0 or earlier that have not logged in since.
 //
 // Each change gets a sequence number. Another host fetches the changes after its cursor with AwaitLogins,
 // and records them with AdoptLogins as changes of its own. A login therefore outlives the host that
@@ -43,13 +41,8 @@ type SharedLogins struct {
 
 type sharedAccount struct {
 	Fingerprint fingerprint
-	HashDigest  [sha256.Size]byte          // identifies the stored hash without revealing its salt
-	Clients     map[netip.Prefix]time.Time // only release 0.5.0 reads it; see expiredClient
+	HashDigest  [sha256.Size]byte // identifies the stored hash without revealing its salt
 }
-
-// expiredClient is the value of sharedAccount.Clients. Release 0.5.0 adopts a credential only with an address that has
-// used it, and exempts that address from the throttle for 30 days. This is the Unix socket, and the days have passed.
-var expiredClient = map[netip.Prefix]time.Time{{}: time.Unix(0, 0).UTC()}
 
 func hashDigest(account meta.User) [sha256.Size]byte {
 	return sha256.Sum256([]byte(loginVersion(account)))
@@ -103,7 +96,7 @@ func (a *Authenticator) loginsAfter(sequence uint64) SharedLogins {
 	accounts := map[string]sharedAccount{}
 	for user, c := range a.mu.verified {
 		if c.sequence > sequence {
-			accounts[user] = sharedAccount{c.id, hashDigest(c.account), expiredClient}
+			accounts[user] = sharedAccount{c.id, hashDigest(c.account)}
 		}
 	}
 	return SharedLogins{LoginCursor{a.process, a.mu.sequence}, accounts}

@@ -60,7 +60,6 @@ func TestUpgrade(t *testing.T) {
 	b.sh(office, second.lines[0]+"; systemctl restart depot") // the sink of a pipe comes first
 	step(arbitrator, "next")
 	step(second, "next")
-	b.checkNewFeaturesAreRefused(rig.B)
 	step(back, "previous")
 	step(second, "next")
 	step(first, "next")
@@ -68,7 +67,7 @@ func TestUpgrade(t *testing.T) {
 
 	mqtt.checkSession(rig.B)
 	backups := b.sh(rig.A, listBackups)
-	b.checkNewFeatures(clients)
+	b.checkChanges(clients)
 	b.checkScheduleContinues(rig.A, backups) // a new name starts a backup
 	mqtt.publish()
 	b.awaitSummaryAndCopy(mqtt)
@@ -146,22 +145,10 @@ func (b *machines) awaitSummaryAndCopy(mqtt *subscription) {
 	b.awaitOutput(office, onDepot+countMessages, mqtt.wantedCount())
 }
 
-// createAlarm needs the newest feature level.
-const createAlarm = `tnode sql -s "CREATE OR REPLACE ALARM many ON plant.pumps WHEN n > 100"`
-
-// checkNewFeaturesAreRefused runs on a host with the new version, while the other one has the previous release.
-func (b *machines) checkNewFeaturesAreRefused(name string) {
-	out, err := b.try(name, createAlarm)
-	b.t.Logf("%s# %s\n%s", name, createAlarm, out)
-	if err == nil || !strings.Contains(out, "upgrade") {
-		b.t.Errorf("%s: %v, want an error that asks for the upgrade", createAlarm, err)
-	}
-}
-
-// checkNewFeatures repeats the refused command. It also adds an alias of b, which the clients must accept
-// with the ca.crt of the previous release.
-func (b *machines) checkNewFeatures(clients *client.Client) {
-	b.sh(rig.B, createAlarm)
+// checkChanges creates an alarm. It also adds an alias of b, which the clients must accept with the ca.crt of the
+// previous release.
+func (b *machines) checkChanges(clients *client.Client) {
+	b.sh(rig.B, `tnode sql -s "CREATE OR REPLACE ALARM many ON plant.pumps WHEN n > 100"`)
 	b.awaitMail("raised: many")
 
 	b.sh(rig.B, "tnode init --tls-names b2.example.com; systemctl restart tnoded")

@@ -12,15 +12,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/pipes"
-	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
-	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-var collectorCount = flag.Int("collectors", 20, "the collectors that log in through the upgrade; each costs two slow hashes")
+var collectorCount = flag.Int("collectors", 20, "the collectors that log in through the upgrade")
 
 // A collector has the credentials from the file of tnode collector add.
 type collector struct{ account, password string }
@@ -37,8 +34,8 @@ func (c *cluster) addCollector(version string, h *programs.Process, account stri
 	return collector{account, string(token[1])}
 }
 
-// checkWrites lets each collector write to h, and checks how many slow hashes that costs. No login may be refused.
-func (c *cluster) checkWrites(when string, h *programs.Process, collectors []collector, wantHashes int) {
+// checkWrites lets each collector write to h, and checks that no login is refused or costs a slow hash.
+func (c *cluster) checkWrites(when string, h *programs.Process, collectors []collector) {
 	c.T.Helper()
 	before := c.metric(h, "tnode_password_hashes_total")
 	for _, k := range collectors {
@@ -50,8 +47,8 @@ func (c *cluster) checkWrites(when string, h *programs.Process, collectors []col
 			return status == http.StatusNoContent, fmt.Sprint(status, answer, err)
 		})
 	}
-	if got := c.metric(h, "tnode_password_hashes_total") - before; got != wantHashes {
-		c.T.Errorf("%s: %d slow hashes, want %d", when, got, wantHashes)
+	if got := c.metric(h, "tnode_password_hashes_total") - before; got != 0 {
+		c.T.Errorf("%s: %d slow hashes, want none", when, got)
 	}
 }
 
@@ -75,8 +72,8 @@ func (c *cluster) awaitFastHashes(want int) {
 	})
 }
 
-// upgradeCollectorLogins checks that the collectors of the previous release need no change, and that each password is
-// hashed only once: through the upgrade, a downgrade, and a restart of the whole site.
+// upgradeCollectorLogins checks that the collectors of the previous release need no change, and that no password needs
+// a slow hash: through the upgrade, a downgrade, and a restart of the whole site.
 func upgradeCollectorLogins(t *testing.T, before, now string) {
 	c := newCluster(t, before)
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -84,7 +81,7 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 	for n := range *collectorCount {
 		collectors = append(collectors, c.addCollector(before, a, fmt.Sprint("line", n)))
 	}
-	c.checkWrites("at first", a, collectors, len(collectors))
+	c.checkWrites("at first", a, collectors)
 	_, login, err := apitest.Request(a, http.MethodPost, "/api/v1/login", collectors[0].account, collectors[0].password, "")
 	token := regexp.MustCompile(`"token":"(.*?)"`).FindStringSubmatch(login)
 	if token == nil {
@@ -94,13 +91,12 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 	restart := func(when string, h *programs.Process, version string) {
 		t.Helper()
 		c.upgrade(h, version)
-		programs.Await(t, "the logins are shared "+when, func() bool { return c.metric(h, "tnode_verified_accounts") > len(collectors) })
-		c.checkWrites(when, h, collectors, 0)
+		programs.Await(t, "root's login is shared "+when, func() bool { return c.metric(h, "tnode_verified_accounts") > 0 })
+		c.checkWrites(when, h, collectors)
 	}
 	restart("with one host upgraded", b, now)
 	collectors = append(collectors, c.addCollector(now, b, "newer"))
-	c.checkWrites("with a new password at the old host", a, collectors, 1)
-	programs.Await(t, "the new login is shared", func() bool { return c.metric(b, "tnode_verified_accounts") > len(collectors) })
+	c.checkWrites("with a new password at the old host", a, collectors)
 	restart("after the old host has restarted", a, before)
 	restart("after a downgrade", b, before)
 	restart("with one host upgraded again", b, now)
@@ -108,7 +104,7 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 
 	c.awaitLevel(level.Newest)
 	c.awaitHealthy()
-	c.checkWrites("at the new level", a, collectors, 0)
+	c.checkWrites("at the new level", a, collectors)
 	c.awaitFastHashes(len(collectors))
 	r, _ := http.NewRequest(http.MethodPost, "http://"+a.HTTP+"/rest/sql", strings.NewReader("SHOW DATABASES"))
 	r.Header.Set("Authorization", "Taosd "+token[1])
@@ -124,29 +120,15 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 	}
 	c.awaitHealthy()
 	for _, h := range c.Hosts {
-		c.checkWrites("after a restart of the site", h, collectors, 0)
+		c.checkWrites("after a restart of the site", h, collectors)
 	}
 }
 
-// upgradePipeAccounts upgrades the source of a pipe that copies accounts, and then its sink, where an account has claimed alarm_log.
+// upgradePipeAccounts upgrades the source of a pipe that copies accounts, and then its sink.
 func upgradePipeAccounts(t *testing.T, before, now string) {
 	source, sink := newCluster(t, before), newCluster(t, before)
 	runIn(t, ".", filepath.Join(before, "tnode"), "pipe", "start", "-i", "p", "-f", source.Hosts[0].HTTP, "-t", sink.Hosts[0].HTTP, "--users")
-	sink.must("CREATE USER guest PASS 'something' CREATEDB 1")
-	claim := func() error {
-		guest := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + sink.Hosts[0].HTTP}, User: "guest", Password: "something"})
-		defer guest.Close()
-		_, err := guest.Handshake(t.Context(), replication.HandshakeRequest{
-			Stream: op.StreamID{Source: 77, Group: 2, Pipe: 1}, Database: meta.AlarmDatabase, Options: meta.DefaultOptions(),
-		})
-		return err
-	}
-	programs.AwaitSeen(t, "the previous release lets guest create alarm_log", func() (bool, string) {
-		err := claim()
-		return err == nil, fmt.Sprint(err)
-	})
 
-	// The sink gets an account with a fast hash at each stage, and stores that only at the last one.
 	for _, h := range source.Hosts {
 		source.upgrade(h, now)
 	}
@@ -158,7 +140,7 @@ func upgradePipeAccounts(t *testing.T, before, now string) {
 		sink.awaitText("SHOW GRANTS", name)
 	}
 	copyCollector("at_old_sink")
-	sink.checkWrites("at the old sink", sink.Hosts[0], collectors, 1)
+	sink.checkWrites("at the old sink", sink.Hosts[0], collectors)
 	sink.upgrade(sink.Hosts[0], now)
 	copyCollector("at_mixed_sink")
 	sink.upgrade(sink.Hosts[1], now)
@@ -167,11 +149,6 @@ func upgradePipeAccounts(t *testing.T, before, now string) {
 
 	source.must("INSERT INTO d.t VALUES (NOW, 7)")
 	sink.awaitText("SELECT n FROM d.t", "[[7]]")
-	sink.awaitFastHashes(2) // the pipe's account, and the last collector
-	sink.checkWrites("at the new sink", sink.Hosts[0], collectors, 1)
-	sink.awaitFastHashes(4)
-
-	if err := claim(); !strings.Contains(fmt.Sprint(err), "has no REPLICATE") {
-		t.Errorf("the former owner of alarm_log: got %v, want a denial", err)
-	}
+	sink.awaitFastHashes(4) // with the pipe's account
+	sink.checkWrites("at the new sink", sink.Hosts[0], collectors)
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
-	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
 // awaitText waits until the result of a statement contains want.
@@ -65,65 +64,4 @@ func upgradePipes(t *testing.T, before, now string) {
 	const total = "SELECT COUNT(*), SUM(n) FROM d.t"
 	other.awaitText(total, fmt.Sprint(old.must(total).Data))
 	old.compareDigests()
-}
-
-// newTriangle starts three single hosts of one version, joined as in testsite.JoinTriangle. The pipe from a to c is
-// stopped. b and c keep rows for 30 days, and a for keep.
-func newTriangle(t *testing.T, version, keep string) (a, b, c *testsite.Site) {
-	start := func() *testsite.Site {
-		host := programs.NewCluster(t, 1).Hosts[0]
-		host.BinDir = version
-		return testsite.Of(t, host.Start()).Ready(t)
-	}
-	a, b, c = start(), start(), start()
-	a.Create(t, "d", "VGROUPS 1 KEEP "+keep)
-	b.Run(t, "CREATE DATABASE d VGROUPS 1 KEEP 30d")
-	c.Run(t, "CREATE DATABASE d VGROUPS 1 KEEP 30d")
-	testsite.JoinTriangle(t, a, b, c)
-	a.Run(t, "STOP PIPE office")
-	return a, b, c
-}
-
-func upgradeSite(t *testing.T, s *testsite.Site, version string) {
-	s.Stop()
-	s.BinDir = version
-	s.Boot(t)
-}
-
-// upgradeOmittedRows upgrades a relay or its sink, after the relay has left out the rows of a. Only releases up to
-// 0.5.0 do that, so this test and upgradeMarkedRows end with the upgrade from 0.5.0.
-func upgradeOmittedRows(t *testing.T, before, now string, relayFirst bool) {
-	a, b, c := newTriangle(t, before, "30d")
-	a.Write(t, "d", 0, 100)
-	b.AwaitCount(t, "d", 100)
-	b.Write(t, "d", 100, 101) // moves the position of c past the omitted rows
-	c.AwaitCount(t, "d", 1)
-
-	order, rows := []*testsite.Site{c, a, b}, 101
-	if relayFirst {
-		order = []*testsite.Site{b, c, a}
-	}
-	for _, s := range order {
-		upgradeSite(t, s, now)
-		a.Write(t, "d", rows, rows+10)
-		rows += 10
-		testsite.Converge(t, a, c, "d", rows)
-		testsite.Settle(t, b)
-	}
-	if n := b.CountLog("a third cluster"); n != 1 { // both releases give that in the reason
-		t.Errorf("the relay has resynced %d times for the omitted rows, want 1", n)
-	}
-}
-
-// upgradeMarkedRows upgrades a relay whose log has unsent rows. Release 0.5.0 has marked them, as their origin has a shorter KEEP.
-func upgradeMarkedRows(t *testing.T, before, now string) {
-	a, b, c := newTriangle(t, before, "10d")
-	b.Run(t, "STOP PIPE office")
-	a.Write(t, "d", 0, 100)
-	b.AwaitCount(t, "d", 100)
-
-	upgradeSite(t, b, now)
-	b.Run(t, "START PIPE office")
-	testsite.Converge(t, a, c, "d", 100)
-	b.AwaitRows(t, "SHOW REPLICATION METRICS", "pipe=office", "stored_rows=100", "resynced_rows=0")
 }

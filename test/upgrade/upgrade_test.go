@@ -43,9 +43,6 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
 	t.Run("alarms on values", func(t *testing.T) { upgradeAlarms(t, before, now) })
 	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
-	t.Run("omitted rows, relay first", func(t *testing.T) { upgradeOmittedRows(t, before, now, true) })
-	t.Run("omitted rows, sink first", func(t *testing.T) { upgradeOmittedRows(t, before, now, false) })
-	t.Run("marked rows", func(t *testing.T) { upgradeMarkedRows(t, before, now) })
 	t.Run("tools", func(t *testing.T) { mixTools(t, before, now) })
 	t.Run("seals", func(t *testing.T) { mixSeals(t, before, now) })
 }
