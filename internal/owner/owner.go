@@ -39,7 +39,7 @@ func Become(dir string) (name string, err error) {
 	return name, nil
 }
 
-// Do is like Become, but switches only the effective user, and only while run runs. It affects all goroutines.
+// Do is like Become, but switches only the effective user and groups, and only while run runs. It affects all goroutines.
 func Do(dir string, run func() error) error {
 	stat, err := otherOwner(dir)
 	if err != nil {
@@ -48,10 +48,22 @@ func Do(dir string, run func() error) error {
 	if stat == nil {
 		return run()
 	}
-	if err := syscall.Seteuid(int(stat.Uid)); err != nil {
-		return fmt.Errorf("switch to the owner of %s: %w", dir, err)
+
+	rootGroup := os.Getegid()
+	rootGroups, err := os.Getgroups()
+	if err != nil {
+		return fmt.Errorf("list the groups of root: %w", err)
 	}
-	return errors.Join(run(), syscall.Seteuid(0))
+
+	// Only root may change groups, so the user changes last, and is restored first.
+	_, group, groups := lookupOwner(stat)
+	err = errors.Join(syscall.Setgroups(groups), syscall.Setegid(group), syscall.Seteuid(int(stat.Uid)))
+	if err != nil {
+		err = fmt.Errorf("switch to the owner of %s: %w", dir, err)
+	} else {
+		err = run()
+	}
+	return errors.Join(err, syscall.Seteuid(0), syscall.Setegid(rootGroup), syscall.Setgroups(rootGroups))
 }
 
 // GiveKey passes a key file from root to the owner of dataDir, so that the service can read it. It does nothing unless

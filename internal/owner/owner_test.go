@@ -69,3 +69,27 @@ func TestBecome(t *testing.T) {
 		t.Errorf("missing directory: got %q, %v", name, err)
 	}
 }
+
+// Do has no privilege of root's groups, and restores them.
+func TestDo(t *testing.T) {
+	if os.Getuid() != 0 {
+		prereq.Missing(t, "only root can switch to another user")
+	}
+	dir := t.TempDir()
+	if err := os.Chown(dir, 54321, 54322); err != nil {
+		t.Fatal(err)
+	}
+	ids := func() string {
+		groups, err := os.Getgroups()
+		return fmt.Sprint(os.Geteuid(), os.Getegid(), groups, err)
+	}
+
+	before, during := ids(), ""
+	err := Do(dir, func() error {
+		during = ids()
+		return nil
+	})
+	if want := "54321 54322 [54322] <nil>"; err != nil || during != want || ids() != before {
+		t.Errorf("got %s and then %s, error %v; want %s and then %s", during, ids(), err, want, before)
+	}
+}
