@@ -199,7 +199,7 @@ func (r *testHost) Send(to id.UUID, class peer.Class, msgs []peer.Message) bool 
 		if class == peer.Bulk {
 			delay += time.Duration(cl.bulkDelay.Load())
 		}
-		time.AfterFunc(delay, func() { h.Receive(r.uuid, class, msgs) })
+		time.AfterFunc(delay, func() { h.Receive(peer.Remote{Role: peer.Member, UUID: r.uuid}, msgs) })
 	}
 	return true
 }
@@ -218,7 +218,7 @@ func (cl *cluster) sendToArbitrator(from *testHost, msgs []peer.Message) {
 				events = append(events, arbitrator.Synced{Seq: e.Seq})
 			case arbitrator.Send:
 				if to := cl.hosts[e.To]; to != nil {
-					time.AfterFunc(50*time.Microsecond, func() { to.Receive(arbUUID, peer.Beats, e.Messages) })
+					time.AfterFunc(50*time.Microsecond, func() { to.Receive(peer.Remote{Role: peer.Arbitrator, UUID: arbUUID}, e.Messages) })
 				}
 			}
 		}
@@ -237,7 +237,7 @@ func (cl *cluster) kill(r *testHost) {
 	}
 	cl.mu.Unlock()
 	for _, h := range rest {
-		h.LinkChanged(peer.Remote{UUID: r.uuid, Host: 1, Level: level.Newest}, peer.LinkRefused)
+		h.LinkChanged(peer.Remote{Role: peer.Member, UUID: r.uuid, Host: 1, Level: level.Newest}, peer.LinkRefused)
 	}
 }
 
@@ -305,8 +305,8 @@ func (cl *cluster) restart(t *testing.T, r *testHost) *testHost {
 	}
 	cl.mu.Unlock()
 	for _, h := range others {
-		h.LinkChanged(peer.Remote{UUID: n.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
-		n.LinkChanged(peer.Remote{UUID: h.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
+		h.LinkChanged(peer.Remote{Role: peer.Member, UUID: n.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
+		n.LinkChanged(peer.Remote{Role: peer.Member, UUID: h.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
 	}
 	if err := n.Attach(t.Context(), 2, n.list); err != nil {
 		t.Fatal(err)

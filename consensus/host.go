@@ -177,13 +177,13 @@ func (h *Host) DiskDamaged(damaged bool) { h.inbox.put(core.DiskDamaged{Damaged:
 
 // Receive accepts one frame from a directory that the transport has authenticated. It blocks while
 // too many frames are queued, which applies backpressure to the sender and bounds memory use.
-func (h *Host) Receive(from id.UUID, _ peer.Class, msgs []peer.Message) {
-	h.inbox.putFrame(core.Received{From: from, Messages: msgs})
+func (h *Host) Receive(from peer.Remote, msgs []peer.Message) {
+	h.inbox.putFrame(core.Received{From: from.UUID, Messages: msgs})
 }
 
 // LinkChanged records the state of the transport's link to a directory.
 func (h *Host) LinkChanged(r peer.Remote, s peer.LinkState) {
-	h.inbox.put(core.Link{Peer: r.UUID, State: s, Arbitrator: r.Host == 0})
+	h.inbox.put(core.Link{Peer: r.UUID, State: s, Arbitrator: r.Role == peer.Arbitrator})
 }
 
 // Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state

@@ -31,6 +31,9 @@ type Services struct {
 	Rollups *rollup.Service
 	Alarms  *valuealarm.Service
 	Undo    *undo.Service
+
+	// Calls names every method that the host serves on its port for other machines. It is set only for Config.Built.
+	Calls []string
 }
 
 // Handlers returns the calls that the services answer for other hosts.

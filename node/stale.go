@@ -33,28 +33,43 @@ func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
 	if n.record.IgnoresRejection(by.UUID) {
 		return
 	}
-	r := staleRejection{cause: cause, reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
-	if by.Host == 0 { // an arbitrator
-		// A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
-		// process, its later rejections are therefore ignored, unless they report that another host was
-		// recovered without this one. This keeps a compromised arbitrator from stopping serving hosts. At
-		// startup its rejection counts: if the other host was down, the arbitrator may be the only machine
-		// with a record of writes that this directory lacks.
-		accepted := n.acceptedBy.Load()
-		acceptedEarlier := accepted != nil && *accepted == by.UUID
-		if acceptedEarlier && cause != peer.Abandoned {
-			n.ignoredOnce.Do(func() {
-				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; "+
-					"replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
-			})
-			return
-		}
-		r = staleRejection{cause: cause, reason: "found by the arbitrator: " + why, arbitrator: by.UUID}
+
+	r := staleRejection{cause: cause, reason: "found by the arbitrator: " + why, arbitrator: by.UUID}
+	switch {
+	case by.Role == peer.Member:
+		r = staleRejection{cause: cause, reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
+	case n.refutes(cause):
+		n.ignoredOnce.Do(func() {
+			n.log.Error("ignoring the arbitrator's report of a stale data directory, because this process was admitted earlier; "+
+				"replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
+		})
+		return
 	}
+
 	select {
 	case n.rejections <- r:
 	default:
 	}
+}
+
+// refutes reports whether this host knows that an arbitrator's rejection is false. That keeps an arbitrator
+// from stopping hosts that serve.
+//
+// At a start the rejection counts, even if the other host is connected: both may have been reverted, and
+// the arbitrator is then the only machine that remembers their later state.
+func (n *Node) refutes(cause peer.StaleCause) bool {
+	if !n.admitted.Load() {
+		return false
+	}
+
+	// A directory can be replaced only while no process uses it.
+	if cause != peer.Abandoned {
+		return true
+	}
+
+	// A host that has continued without this one would reject it. A single host has no such evidence.
+	others := len(n.host.View().CurrentDnodes()) - 1
+	return others > 0 && len(n.host.Others()) == others
 }
 
 // staleRejection is a peer's claim that this directory is stale.
@@ -129,22 +144,22 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 }
 
 // receive handles a frame from the network. A stale host passes nothing to Raft.
-func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) {
+func (n *Node) receive(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 	if n.isStale() {
 		return
 	}
-	if from.Host == 0 { // an arbitrator
+	if from.Role == peer.Arbitrator {
 		n.lineages.ObserveGeneration(from, msgs)
 	}
-	n.groups.Receive(from.UUID, class, msgs)
+	n.groups.Receive(from, msgs)
 }
 
 // onLinkChange handles a change of a connection's state.
 func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
-	} else if r.Host == 0 { // an arbitrator
-		n.acceptedBy.Store(&r.UUID)
+	} else if r.Role == peer.Arbitrator {
+		n.admitted.Store(true)
 	}
 	n.gossip.OnLinkChange(r, s)
 	if !n.isStale() {

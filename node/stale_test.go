@@ -10,30 +10,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// A rejection by a data host always stops a host. A rejection by an arbitrator does so only if that
-// arbitrator has not accepted this process before, or if another host was recovered without it.
+// A rejection by a data host always stops a host. A rejection by an arbitrator does so only if no
+// arbitrator has admitted this process. TestArbitratorCannotCondemn has the cause Abandoned.
 func TestStaleRejectionSources(t *testing.T) {
-	arb, other := id.UUID{9}, id.UUID{8}
+	arbitrator := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{9}, Host: 7}
 	for name, c := range map[string]struct {
-		acceptedBy id.UUID
-		by         peer.Remote
-		cause      peer.StaleCause
-		stops      bool
+		admitted bool
+		by       peer.Remote
+		cause    peer.StaleCause
+		stops    bool
 	}{
-		"a data host":                 {arb, peer.Remote{Host: 2, UUID: id.UUID{2}}, peer.Outdated, true},
-		"the arbitrator at the start": {id.UUID{}, peer.Remote{UUID: arb}, peer.Outdated, true},
-		"the arbitrator later":        {arb, peer.Remote{UUID: arb}, peer.Outdated, false},
-		"another arbitrator":          {other, peer.Remote{UUID: arb}, peer.Outdated, true},
-		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.Abandoned, true},
+		"a data host":                        {true, peer.Remote{Role: peer.Member, Host: 2, UUID: id.UUID{2}}, peer.Outdated, true},
+		"the arbitrator at the start":        {false, arbitrator, peer.Outdated, true},
+		"the same, after a recovery":         {false, arbitrator, peer.Abandoned, true},
+		"the arbitrator later":               {true, arbitrator, peer.Outdated, false},
+		"the same, with the text of a clone": {true, arbitrator, peer.Cloned, false},
 	} {
 		rec, err := record.Open(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
-		if !c.acceptedBy.IsZero() {
-			n.acceptedBy.Store(&c.acceptedBy)
-		}
+		n.admitted.Store(c.admitted)
 		n.onRejected(c.by, c.cause, "a reason")
 		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)

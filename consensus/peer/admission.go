@@ -9,11 +9,11 @@ import (
 // This file decides whether a peer may connect, and which credential (key.go) it must prove in the
 // handshake. The input is the peer's hello, its first message, which is only a claim so far.
 //
-//	the peer claims to be          this side is    the peer must prove
-//	a host of this cluster         a host          the cluster's secret
-//	a host of a known cluster      an arbitrator   the VotesKey stored for that cluster
-//	a host of an unknown cluster   an arbitrator   the VotesKey that it presents, if Keyring.Admission is open
-//	in no cluster                  either          no membership; it may only make calls
+//	the peer claims to be          this side is    its Role   it must prove
+//	a host of this cluster         a host          Member     the cluster's secret
+//	a host of a known cluster      an arbitrator   Client     the VotesKey stored for that cluster
+//	a host of an unknown cluster   an arbitrator   Client     the VotesKey that it presents, if Keyring.Admission is open
+//	in no cluster                  either          Stranger   no membership; it may only make calls
 //
 // A VotesKey is a cluster's public key. A call is an RPC, as opposed to a Raft message. In the last two
 // cases a pre-shared admission key may also apply (requireAdmissionKey).
@@ -37,11 +37,13 @@ func (n *Net) decide(h *hello, self Identity) decision {
 		return refuse(verdictFull)
 	case h.cluster == 0 && h.class == classCalls:
 		key, _ := n.admission()
-		return n.requireAdmissionKey(h, key, decision{verdict: verdictUnauthenticated})
+		return n.requireAdmissionKey(h, key, decision{verdict: verdictUnauthenticated, role: Stranger})
 	case h.cluster == 0:
 		return refuse(verdictNoCluster)
 	case n.isArbitrator():
-		return n.decideAsArbitrator(h)
+		d := n.decideAsArbitrator(h)
+		d.role = Client
+		return d
 	case self.Cluster == 0:
 		return refuse(verdictNoCluster)
 	case self.Cluster != h.cluster:
@@ -57,7 +59,7 @@ func (n *Net) decide(h *hello, self Identity) decision {
 	}
 
 	secret, _ := self.secret(version)
-	return decision{verdict: verdictMember, secret: secret, secretVersion: version}
+	return decision{verdict: verdictMember, role: Member, secret: secret, secretVersion: version}
 }
 
 // decideAsArbitrator returns an arbitrator's decision on a host's hello. The host of an unknown cluster
@@ -125,7 +127,10 @@ func (n *Net) secretAdmitsLocked(self *Identity, version uint32, u id.UUID) bool
 // authorizedLocked reports whether c belongs to the cluster of self and its credentials are still
 // valid.
 func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
-	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.secretVersion, c.remote.UUID))
+	if self.Cluster != c.remote.Cluster {
+		return false
+	}
+	return c.remote.Role == Arbitrator || n.secretAdmitsLocked(self, c.secretVersion, c.remote.UUID)
 }
 
 // atConnLimit reports whether a connection limit prevents admitting the sender of h.

@@ -55,5 +55,6 @@ func (n *Net) CallArbitrator(ctx context.Context, to id.UUID, name string, req [
 	if c == nil {
 		return nil, fmt.Errorf("call %s: %w", name, ErrUnreachable)
 	}
-	return n.callOnce(ctx, c.addr, self, Peer{UUID: to, Arbitrator: true}, name, req)
+	body, _, err := n.callOnce(ctx, c.addr, self, Peer{UUID: to, Arbitrator: true}, name, req)
+	return body, err
 }

@@ -70,7 +70,8 @@ type Config struct {
 	// blocking in it stalls only that connection.
 	OnFrame func(from Remote, class Class, msgs []Message)
 	// MessageCost, if set, limits each connection of a cluster to one incoming message per the
-	// returned time, after a burst of one second. Excess messages are delayed, not dropped.
+	// returned time, after a burst of one second. Excess messages are delayed, not dropped. The
+	// messages of an Arbitrator always have such a limit.
 	MessageCost func(id.Cluster) time.Duration
 	// OnLink is called when the state of the Beats connection to a directory changes. Calls for
 	// one directory are ordered. It must not block for long.
@@ -85,10 +86,11 @@ type Config struct {
 
 // Remote describes the peer of a connection, as established by the handshake.
 type Remote struct {
-	Cluster    id.Cluster // zero for an unauthenticated peer
+	Role       Role
+	Cluster    id.Cluster // zero for a Stranger
 	UUID       id.UUID
-	Host       id.Host     // zero for an arbitrator, or a host not yet admitted
-	Addr       string      // its advertised endpoint
+	Host       id.Host     // the number that it states; zero if this side dialled a peer that is no Member
+	Addr       string      // the endpoint that it states; empty in the same case
 	Level      level.Level // its feature level; an arbitrator is sent nothing above it
 	Start      Start       // the start of its current process
 	VotesKeys  VotesKeys   // the cluster's public keys, as a host presented them to an arbitrator
@@ -152,8 +154,7 @@ type Link struct {
 // caller cancels or the connection breaks.
 type Handler func(ctx context.Context, from id.UUID, req []byte) ([]byte, error)
 
-// An OpenHandler serves a call from any peer. from.Cluster is zero for an unauthenticated peer,
-// but from.UUID is always verified.
+// An OpenHandler serves a call from a peer that need not be a Member. from.UUID is always verified.
 type OpenHandler func(ctx context.Context, from Remote, req []byte) ([]byte, error)
 
 // A CallError is an error that a remote handler returned.

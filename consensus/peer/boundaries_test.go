@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/literal"
@@ -55,10 +54,10 @@ func TestDecoderLimits(t *testing.T) {
 }
 
 // idleConn returns a connection that is not served, so that its queues only grow.
-func idleConn(t *testing.T, cfg Config, class Class, cluster id.Cluster) *conn {
+func idleConn(t *testing.T, cfg Config, class Class, role Role) *conn {
 	cfg.Key = keyOf(1)
 	x, _ := net.Pipe()
-	c := newConn(NewNet(cfg, Identity{}, quiet()), x, session{class: class, remote: Remote{Cluster: cluster}}, "", false)
+	c := newConn(NewNet(cfg, Identity{}, quiet()), x, session{class: class, remote: Remote{Role: role}}, "")
 	t.Cleanup(func() { c.fail(errClosed) })
 	return c
 }
@@ -78,7 +77,7 @@ func TestQueueLimits(t *testing.T) {
 		{keyring{}, maxArbitratorQueueBytes - 32, 32, 32, true},
 		{keyring{}, maxArbitratorQueueBytes - 32, 33, 32, false},
 	} {
-		conn := idleConn(t, Config{Keys: c.keys}, Beats, testCluster)
+		conn := idleConn(t, Config{Keys: c.keys}, Beats, Member)
 		conn.owner.queued.Store(int64(c.others))
 		expect.Equal(t, [2]bool{conn.push(sized(c.first)), conn.push(sized(c.next))}, [2]bool{true, c.want}, c)
 	}
@@ -89,21 +88,24 @@ func TestCallLimits(t *testing.T) {
 		return c.handleCallFrame(frameRequest, append(binary.AppendUvarint([]byte{number, chunkFirst, 1, 'm'}, size), data...))
 	}
 	for _, c := range []struct {
-		cluster      id.Cluster
+		role         Role
 		unread       int
 		size, second uint64
 		data         string
 		want         bool
 	}{
-		{0, maxUnauthUnread, maxUnauthBody, 0, "x", true},
-		{0, maxUnauthUnread + 1, 2, 0, "x", false},
-		{0, 0, maxUnauthBody + 1, 0, "x", false},
-		{0, 0, 2, 2, "x", false},
-		{testCluster, maxUnauthUnread + 1, maxUnauthBody + 1, 2, "x", true},
-		{testCluster, 0, 1, 0, "x", false}, // complete, but not marked as the last chunk
-		{testCluster, 0, 1, 0, "xx", false},
+		{Stranger, maxUnauthUnread, maxUnauthBody, 0, "x", true},
+		{Stranger, maxUnauthUnread + 1, 2, 0, "x", false},
+		{Stranger, 0, maxUnauthBody + 1, 0, "x", false},
+		{Stranger, 0, 2, 2, "x", false},
+		{Client, 0, maxUnauthBody, 0, "x", true},
+		{Client, 0, maxUnauthBody + 1, 0, "x", false},
+		{Client, 0, 2, 2, "x", false},
+		{Member, maxUnauthUnread + 1, maxUnauthBody + 1, 2, "x", true},
+		{Member, 0, 1, 0, "x", false}, // complete, but not marked as the last chunk
+		{Member, 0, 1, 0, "xx", false},
 	} {
-		conn := idleConn(t, Config{}, classCalls, c.cluster)
+		conn := idleConn(t, Config{}, classCalls, c.role)
 		conn.mu.controls = make([]control, c.unread)
 		err := begin(conn, 1, c.size, c.data)
 		if c.second > 0 {
@@ -112,7 +114,7 @@ func TestCallLimits(t *testing.T) {
 		expect.Equal(t, err == nil, c.want, c, err)
 	}
 
-	c := idleConn(t, Config{}, classCalls, testCluster)
+	c := idleConn(t, Config{}, classCalls, Member)
 	for n := range uint64(maxPending) {
 		c.calls.mu.pending[n] = nil
 	}
@@ -126,9 +128,9 @@ func TestCallLimits(t *testing.T) {
 
 // Only a member's Beats connection may announce a WAL sequence number (R42).
 func TestSequenceNeedsBeatsOfAMember(t *testing.T) {
-	expect.Equal(t, idleConn(t, Config{}, Beats, testCluster).handleSequence([]byte{1}), nil)
-	expect.Equal(t, idleConn(t, Config{}, Bulk, testCluster).handleSequence([]byte{1}) != nil, true)
-	expect.Equal(t, idleConn(t, Config{}, Beats, 0).handleSequence([]byte{1}) != nil, true)
+	expect.Equal(t, idleConn(t, Config{}, Beats, Member).handleSequence([]byte{1}), nil)
+	expect.Equal(t, idleConn(t, Config{}, Bulk, Member).handleSequence([]byte{1}) != nil, true)
+	expect.Equal(t, idleConn(t, Config{}, Beats, Stranger).handleSequence([]byte{1}) != nil, true)
 }
 
 // The larger UUID waits 300 ms for the smaller one to dial. An arbitrator gets only Beats, at once, and reports its storage.

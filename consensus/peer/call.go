@@ -27,15 +27,17 @@ const (
 	maxMethod       = 64        // bytes in a method name
 )
 
-// The corresponding limits for an unauthenticated peer.
+// The corresponding limits for a peer that is no Member.
 const (
-	maxUnauthRunning      = 1
-	maxUnauthBody         = 16 << 10
-	maxUnauthPartialBytes = maxUnauthBody
-	maxUnauthUnread       = 16
-	maxUnauthError        = 1 << 10               // bytes of error text accepted from an unauthenticated peer
-	maxUnauthFrame        = maxUnauthBody + 1<<10 // a body with its header
+	maxUnauthRunning  = 1
+	maxUnauthBody     = 16 << 10
+	maxUnauthUnread   = 16
+	maxUnauthError    = 1 << 10   // bytes of error text
+	maxArbitratorBody = 256 << 10 // bytes in a response; the longest is a Sighting of all groups
 )
+
+// maxChunkHeader exceeds the bytes that precede the data in a frame of a call.
+const maxChunkHeader = 1 << 10
 
 // failure is the reason why a call failed. The values are part of the wire format.
 type failure uint8
@@ -312,7 +314,7 @@ func (c *conn) addChunk(
 
 		size := d.Uvarint()
 		bounds := c.bounds()
-		if size > bounds.body {
+		if size > uint64(bounds.body) {
 			return nil, false, fmt.Errorf("body of %d bytes: at most %d", size, bounds.body)
 		}
 		in.size = int(size)
@@ -345,21 +347,41 @@ func (c *conn) addChunk(
 
 // bounds limits the memory that the peer can make this side hold.
 type bounds struct {
-	body          uint64 // bytes in one body
-	partialBytes  int    // bytes in all partly received bodies
-	partialBodies int    // number of partly received bodies
-	unread        int    // number of queued bodies and control frames
+	frame         int // bytes in one frame
+	body          int // bytes in one body
+	partialBytes  int // bytes in all partly received bodies
+	partialBodies int // number of partly received bodies
+	unread        int // number of queued bodies and control frames
+	running       int // concurrent incoming calls
 }
 
+// bounds returns the limits of a connection for calls.
 func (c *conn) bounds() bounds {
-	if c.unauthenticated() {
-		return bounds{maxUnauthBody, maxUnauthPartialBytes, maxUnauthRunning, maxUnauthUnread}
+	if c.remote.Role == Member {
+		return bounds{
+			frame: maxFrame, body: MaxBody, partialBytes: maxPartialBytes, partialBodies: maxPending,
+			unread: maxUnread, running: maxRunning,
+		}
 	}
-	return bounds{MaxBody, maxPartialBytes, maxPending, maxUnread}
+
+	// Any other peer may send one body at a time.
+	body := maxUnauthBody
+	switch {
+	case c.accepted():
+	case c.remote.Role == Arbitrator:
+		body = maxArbitratorBody
+	default:
+		body = MaxBody // a joining host receives the metadata
+	}
+	frame := min(body, chunkBytes) + maxChunkHeader
+	return bounds{frame: frame, body: body, partialBytes: body, partialBodies: 1, unread: maxUnauthUnread, running: maxUnauthRunning}
 }
 
-// unauthenticated reports whether c was accepted from an unauthenticated peer.
-func (c *conn) unauthenticated() bool { return c.remote.Cluster == 0 && c.accepted() }
+// mayCall reports whether the peer may call m. A peer that is no Member may call only open methods, and
+// only if it has dialled. Otherwise a call to it would open a way back through the site's firewall.
+func (c *conn) mayCall(m method) bool {
+	return c.remote.Role == Member || c.accepted() && m.all != nil
+}
 
 // deliverReply delivers a response to its caller, if the caller is still waiting.
 func (c *conn) deliverReply(number uint64, in *partialBody) {
@@ -378,7 +400,7 @@ func (c *conn) deliverReply(number uint64, in *partialBody) {
 		o.body = in.body
 	case failHandler:
 		text := string(in.body)
-		if c.remote.Cluster == 0 { // the peer is not an authenticated member
+		if c.remote.Role != Member {
 			text = printable.Line(text, maxUnauthError)
 		}
 		o.err = &CallError{Code: in.code, Text: text}
@@ -398,11 +420,7 @@ func (c *conn) deliverReply(number uint64, in *partialBody) {
 // goroutine before it ends.
 func (c *conn) start(number uint64, in *partialBody) {
 	h, ok := c.owner.methods[in.method]
-	limit, nonMember := maxRunning, c.remote.Cluster == 0 // whichever side dialled
-	if nonMember {
-		limit = maxUnauthRunning
-	}
-	if !ok || nonMember && h.all == nil {
+	if !ok || !c.mayCall(h) {
 		c.queueControl(control{frameReply, number, failNoMethod})
 		return
 	}
@@ -411,7 +429,7 @@ func (c *conn) start(number uint64, in *partialBody) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	s.mu.Lock()
 	_, twice := s.mu.cancels[number]
-	busy := len(s.mu.cancels) >= limit || twice
+	busy := len(s.mu.cancels) >= c.bounds().running || twice
 	if !busy {
 		s.mu.cancels[number] = cancel
 	}

@@ -75,8 +75,7 @@ type conn struct {
 	session // from the handshake: remote, class, and the ciphers seal and open
 	owner   *Net
 	addr    string // the dialled address; empty if accepted
-	// arbitrator is set if either side is an arbitrator.
-	arbitrator        bool
+
 	buf               *bufio.Reader
 	keepAliveInterval time.Duration // time between keep-alive frames while idle
 	sent              atomic.Uint64 // bytes
@@ -113,7 +112,7 @@ type conn struct {
 	writer sync.WaitGroup
 
 	deadline time.Time   // the current write deadline; owned by the writer
-	incoming rate.Bucket // for Config.MessageCost; owned by the reader
+	incoming rate.Bucket // for throttle; owned by the reader
 }
 
 // queued is a frame that waits to be written.
@@ -129,19 +128,19 @@ type control struct {
 	fail failure
 }
 
-func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn {
+func newConn(n *Net, nc net.Conn, s session, addr string) *conn {
 	c := &conn{
-		Conn: nc, session: s, owner: n, addr: addr, arbitrator: arbitrator, keepAliveInterval: keepAlive,
+		Conn: nc, session: s, owner: n, addr: addr, keepAliveInterval: keepAlive,
 		done: make(chan struct{}), closing: make(chan struct{}),
 	}
-	if arbitrator && s.remote.Cluster != 0 {
+	if s.remote.Role.involvesArbitrator() {
 		c.keepAliveInterval = keepAliveArbitrator
 	}
 
 	size := 2 << 10 // larger reads bypass the buffer
 	if s.class != Beats {
 		size = 16 << 10
-	} else if arbitrator {
+	} else if s.remote.Role.involvesArbitrator() {
 		size = 384 // an arbitrator has thousands of connections
 	}
 	c.buf = bufio.NewReaderSize(countingReader{nc, &c.received}, size)
@@ -269,8 +268,8 @@ func estimateSize(msgs []Message) int {
 // read dispatches incoming frames until the connection ends.
 func (c *conn) read() error {
 	limit := frameLimit(c.class)
-	if c.unauthenticated() {
-		limit = maxUnauthFrame
+	if c.class == classCalls {
+		limit = c.bounds().frame
 	}
 
 	for {
@@ -289,14 +288,15 @@ func (c *conn) read() error {
 			if err != nil {
 				return fmt.Errorf("decode frame: %w", err)
 			}
+			units := countUnits(msgs) // OnFrame takes ownership of msgs
 			c.deliver(msgs)
-			c.throttle(len(msgs))
+			c.throttle(units)
 		case frameSequence:
 			if err := c.handleSequence(payload); err != nil {
 				return fmt.Errorf("decode sequence: %w", err)
 			}
 		case frameProbe, frameProbeReply:
-			if c.remote.Cluster == 0 {
+			if c.remote.Role == Stranger {
 				return errors.New("read: liveness frame from an unauthenticated peer")
 			}
 			if err := c.handleProbe(kind, payload); err != nil {
@@ -357,15 +357,36 @@ func (c *conn) sender() Remote {
 	return from
 }
 
+// arbitratorMessageCost limits an Arbitrator to 50,000 messages a second. All peers share a host's
+// queue of frames, so a flood would delay the heartbeats of the other host. An honest arbitrator that
+// reaches the limit loses nothing: each group waits for one answer, and its next feed is then longer.
+const arbitratorMessageCost = 20 * time.Microsecond
+
+// countUnits returns the number of messages that msgs stand for in a rate limit.
+func countUnits(msgs []Message) int {
+	n := len(msgs)
+	for i := range msgs {
+		if msgs[i].Kind == KindHostHeartbeatAck {
+			n += len(msgs[i].Heartbeats)
+		}
+	}
+	return n
+}
+
 // throttle accounts for a frame of n messages, and waits while the peer exceeds its rate limit.
 func (c *conn) throttle(n int) {
-	cost := c.owner.cfg.MessageCost
-	if cost == nil {
+	var cost time.Duration
+	switch {
+	case c.remote.Role == Arbitrator:
+		cost = arbitratorMessageCost
+	case c.owner.cfg.MessageCost != nil:
+		cost = c.owner.cfg.MessageCost(c.remote.Cluster)
+	default:
 		return
 	}
 
 	now := time.Now()
-	c.incoming.Take(now, time.Duration(max(n, 1))*cost(c.remote.Cluster))
+	c.incoming.Take(now, time.Duration(max(n, 1))*cost)
 	if wait := c.incoming.Debt(now) - time.Second; wait > 0 {
 		select {
 		case <-time.After(wait):
@@ -376,7 +397,7 @@ func (c *conn) throttle(n int) {
 
 // handleSequence passes the peer's WAL sequence number to Config.OnSequence.
 func (c *conn) handleSequence(payload []byte) error {
-	if c.remote.Cluster == 0 || c.class != Beats {
+	if c.remote.Role == Stranger || c.class != Beats {
 		return fmt.Errorf("not on a connection of class %d of cluster %d", c.class, c.remote.Cluster)
 	}
 
@@ -490,7 +511,7 @@ func (c *conn) keepAliveTick() {
 	}
 
 	dead := c.silentIntervals.Load() >= maxSilentIntervals
-	if sent := c.sent.Load(); c.arbitrator && sent > k.sent {
+	if sent := c.sent.Load(); c.remote.Role.involvesArbitrator() && sent > k.sent {
 		k.sent = sent
 	} else if !dead {
 		k.sent += headerBytes + tagBytes

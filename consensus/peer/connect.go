@@ -19,8 +19,8 @@ import (
 // This file turns a TCP connection into a conn by running the handshake (handshake.go) on it.
 //
 //	outgoing   dial, on the caller's goroutine; link.go decides when
-//	incoming   accept ──▶ handleConn ──▶ serve, for a member of a cluster (register.go)
-//	                                 └─▶ serveUnauthenticated, for any other peer
+//	incoming   accept ──▶ handleConn ──▶ serve, for a Member or a Client (register.go)
+//	                                 └─▶ serveUnauthenticated, for a Stranger
 //
 // Any client can open a connection, so handshakes are limited in number and in time. admission.go
 // decides which peers are accepted. Each accepted connection has its own goroutine, and Net.mu is
@@ -65,7 +65,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 		nc.Close()
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	c := newConn(n, nc, s, addr, p.Arbitrator)
+	c := newConn(n, nc, s, addr)
 	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
 }
@@ -130,7 +130,7 @@ func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
 		return
 	}
 
-	if c.remote.Cluster == 0 {
+	if c.remote.Role == Stranger {
 		n.serveUnauthenticated(c)
 		return
 	}
@@ -207,7 +207,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	c := newConn(n, nc, s, "", n.isArbitrator())
+	c := newConn(n, nc, s, "")
 	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
 }

@@ -9,6 +9,8 @@
 //
 // The handshake authenticates both directories and their cluster membership. It also compares
 // each side's [Lineage] with earlier observations, to reject a stale data directory, such as one
-// that was restored from a backup or cloned. A peer without a cluster identity is unauthenticated.
-// It may only call methods registered with [Net.HandleAll].
+// that was restored from a backup or cloned.
+//
+// The handshake also gives the peer a [Role]. Only a [Member] has proved the cluster's secret. Any other
+// peer is untrusted: it has small limits, and may call at most the methods registered with [Net.HandleAll].
 package peer

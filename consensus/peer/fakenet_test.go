@@ -226,7 +226,7 @@ func (n *fakeNet) join(t *testing.T, number byte, self Identity, change func(*Co
 	t.Cleanup(m.stop)
 	m.Handle("echo", func(_ context.Context, _ id.UUID, req []byte) ([]byte, error) { return req, nil })
 	m.HandleAll("hello", func(_ context.Context, from Remote, req []byte) ([]byte, error) {
-		return fmt.Appendf(nil, "%d %v %s", from.UUID[0], from.Cluster == 0, req), nil
+		return fmt.Appendf(nil, "%d %v %s", from.UUID[0], from.Role == Stranger, req), nil
 	})
 	m.Handle("refuse", func(context.Context, id.UUID, []byte) ([]byte, error) {
 		return nil, fmt.Errorf("wrapped: %w", &CallError{Code: 0x0334, Text: "more dnodes are needed"})

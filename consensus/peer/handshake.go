@@ -20,11 +20,13 @@ import (
 // Each peer proves the identity key of its data directory (key.go). The other credentials depend on
 // the connection, and deriveKeys combines them:
 //
-//	connection                        credential
-//	host to host of its cluster       the cluster's secret
-//	host to arbitrator                the cluster's VotesKey, derived from its secret
-//	the same, before it is enrolled   the VotesKey, and the admission key if there is one
-//	non-member to either              the admission key if there is one
+//	dialler   acceptor     credential
+//	Member    Member       the cluster's secret
+//	Client    Arbitrator   the cluster's VotesKey, derived from its secret; before the cluster is
+//	                       enrolled, also the admission key if there is one
+//	Stranger  Stranger     the admission key if there is one
+//
+// The names are those of Role (role.go), which is decided only here and in admission.go.
 //
 // In the messages below, a verdict accepts or rejects the peer (hello.go), and a lineage is a data
 // directory's history of process starts (lineage.go):
@@ -70,7 +72,7 @@ type keyAgreement struct {
 //
 //   - three Diffie-Hellman secrets: ephemeral with ephemeral, and each ephemeral key with the
 //     other side's identity key. Only the two peers can compute them, even if one is not
-//     a member (the Noise XX pattern, without identity hiding);
+//     a member (the Noise IX pattern, without identity hiding);
 //   - between hosts, the cluster's secret;
 //   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
 //     ephemeral key with the cluster's VotesKey. That public key is derived from the cluster's
@@ -161,14 +163,25 @@ type credentials struct {
 	admissionKey Secret // proved by both sides between non-members; zero means none
 }
 
+// acceptorRole returns the role that the acceptor must prove to the sender of h. The acceptor has no say in it.
+func (h *hello) acceptorRole() Role {
+	switch {
+	case h.cluster == 0:
+		return Stranger
+	case h.votes.Newest != VotesKey{}:
+		return Arbitrator
+	}
+	return Member
+}
+
 // keyInputs returns the inputs that the dialler adds to the key derivation, beyond the three key
-// agreements of every handshake. They depend on the acceptor's verdict:
+// agreements of every handshake. They depend on the acceptor's role and verdict:
 //
-//	verdict                  acceptor     secret                  extra key agreement
-//	verdictMember            host         the cluster's secret    none
-//	verdictMember            arbitrator   none                    the cluster's VotesKey
-//	verdictIntroduce         arbitrator   admission key, if any   the cluster's VotesKey
-//	verdictUnauthenticated   either       admission key, if any   none
+//	role         verdict                  secret                  extra key agreement
+//	Member       verdictMember            the cluster's secret    none
+//	Arbitrator   verdictMember            none                    the cluster's VotesKey
+//	Arbitrator   verdictIntroduce         admission key, if any   the cluster's VotesKey
+//	Stranger     verdictUnauthenticated   admission key, if any   none
 //
 // verdictIntroduce means that the cluster is not enrolled at the arbitrator yet.
 //
@@ -177,21 +190,21 @@ type credentials struct {
 // answered, or if only the dialler has an admission key where one applies.
 func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []keyAgreement, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
-	toArbitrator := own.votes.Newest != VotesKey{}
+	role := own.acceptorRole()
 
 	switch v := theirs.verdict; {
 	case v.rejects():
 		return secret, nil, refuse
 	case own.expected != (id.UUID{}) && theirs.uuid() != own.expected:
 		return secret, nil, &refusedError{verdictOtherUUID, theirs.uuid()}
-	case v == verdictUnauthenticated && own.cluster == 0:
-	case v == verdictMember && own.cluster != 0 && !toArbitrator:
+	case role == Stranger && v == verdictUnauthenticated:
+	case role == Member && v == verdictMember:
 		secret, known := c.self.secret(theirs.secretVersion)
 		if !known {
 			return secret, nil, &refusedError{verdictOldSecret, theirs.uuid()}
 		}
 		return secret, nil, nil
-	case (v == verdictMember || v == verdictIntroduce) && toArbitrator:
+	case role == Arbitrator && (v == verdictMember || v == verdictIntroduce):
 		clusterSecret := c.self.Secret
 		if theirs.secretVersion != own.secretVersion {
 			clusterSecret = c.self.PreviousSecret
@@ -264,11 +277,14 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 	}
 	s.class, s.secretVersion = own.class, theirs.secretVersion
 	s.remote = Remote{
-		Cluster: own.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level,
+		Role: own.acceptorRole(), Cluster: own.cluster, UUID: theirs.uuid(), Level: theirs.level,
 		Introduced: theirs.verdict == verdictIntroduce, Keyed: own.hasAdmissionKey && theirs.hasAdmissionKey,
 	}
+	if s.remote.Role == Member { // a link dials the stated endpoint first, so no other peer may choose it
+		s.remote.Host, s.remote.Addr = theirs.host, theirs.addr
+	}
 
-	if theirs.verdict == verdictUnauthenticated {
+	if s.remote.Role == Stranger {
 		_, err := rw.Write(k.diallerProof)
 		return s, err
 	}
@@ -281,6 +297,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 // decision is the acceptor's response to a hello: the verdict and the credentials to be proved.
 type decision struct {
 	verdict         verdict
+	role            Role     // of the dialler, once it has proved the credentials
 	secret          Secret   // zero means none
 	secretVersion   uint32   // version of secret, or of the secret that votes is derived from
 	votes           VotesKey // zero means none
@@ -333,9 +350,8 @@ func acceptHandshake(
 		return s, err
 	}
 
-	unauthenticated := decided.verdict == verdictUnauthenticated
 	answer = append(answer, k.acceptorProof...)
-	if !unauthenticated {
+	if decided.role != Stranger {
 		answer = lineages.appendLineage(answer, s.seal)
 	}
 	if _, err := rw.Write(answer); err != nil {
@@ -352,6 +368,7 @@ func acceptHandshake(
 
 	s.class, s.secretVersion = theirs.class, decided.secretVersion
 	s.remote = Remote{
+		Role:       decided.role,
 		Cluster:    theirs.cluster,
 		UUID:       theirs.uuid(),
 		Host:       theirs.host,
@@ -363,7 +380,7 @@ func acceptHandshake(
 		Keyed:      decided.hasAdmissionKey,
 	}
 
-	if unauthenticated {
+	if decided.role == Stranger {
 		return s, nil
 	}
 

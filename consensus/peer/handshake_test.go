@@ -33,6 +33,9 @@ var host1 = Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
 // Directory 2 accepts with decision r.
 func runHandshake(t *testing.T, own hello, c credentials, r decision) (d, a session, dialErr, acceptErr error) {
 	t.Helper()
+	if r.verdict != verdictUnauthenticated {
+		r.role = Member
+	}
 	x, y := net.Pipe()
 	defer x.Close()
 	done := make(chan struct{})
@@ -65,7 +68,7 @@ func acceptAll(nonce uint64) lineageExchange {
 
 func TestHandshake(t *testing.T) {
 	d, a := memberSessions(t)
-	if want := (Remote{Cluster: testCluster, UUID: uuidOf(1), Host: 1, Addr: "a:1", Level: level.Max, Start: Start{Boot: 1, Nonce: 11}}); a.remote != want || a.class != Bulk {
+	if want := (Remote{Role: Member, Cluster: testCluster, UUID: uuidOf(1), Host: 1, Addr: "a:1", Level: level.Max, Start: Start{Boot: 1, Nonce: 11}}); a.remote != want || a.class != Bulk {
 		t.Errorf("the acceptor sees %+v, want %+v", a.remote, want)
 	}
 	if d.remote.UUID != uuidOf(2) || d.remote.Start.Nonce != 22 {
@@ -102,7 +105,7 @@ func TestHandshakeCredentials(t *testing.T) {
 		"unknown secret version": {hello{secretVersion: 1}, callerOf(1, host1), decision{verdict: verdictMember, secret: testSecret, secretVersion: 3}, errRefused},
 
 		"an arbitrator":                      {hello{votes: keys}, callerOf(1, host1), decision{verdict: verdictMember, votes: keys.Newest}, nil},
-		"an arbitrator, other secret":        {hello{votes: keys}, callerOf(1, Identity{Secret: Secret{9}}), decision{verdict: verdictMember, votes: keys.Newest}, errSecret},
+		"an arbitrator, other secret":        {hello{votes: keys}, callerOf(1, Identity{Cluster: testCluster, Secret: Secret{9}}), decision{verdict: verdictMember, votes: keys.Newest}, errSecret},
 		"an arbitrator, former secret":       {hello{secretVersion: 1, votes: changed.VotesKeys()}, callerOf(1, changed), decision{verdict: verdictMember, secretVersion: 0, votes: keys.Newest}, nil},
 		"an arbitrator, newer secret":        {hello{secretVersion: 1, votes: changed.VotesKeys()}, callerOf(1, changed), decision{verdict: verdictMember, secretVersion: 1, votes: changed.VotesKeys().Newest}, nil},
 		"a new arbitrator":                   {hello{votes: keys}, callerOf(1, host1), decision{verdict: verdictIntroduce, votes: keys.Newest}, nil},
@@ -214,7 +217,7 @@ func FuzzCallFrame(tf *testing.F) {
 		n := NewNet(Config{Key: keyOf(1)}, Identity{}, quiet())
 		x, y := net.Pipe()
 		defer y.Close()
-		c := newConn(n, x, session{class: classCalls, remote: Remote{Cluster: testCluster}}, "", false)
+		c := newConn(n, x, session{class: classCalls, remote: Remote{Role: Member, Cluster: testCluster}}, "")
 		defer c.fail(errClosed)
 		for _, payload := range [][]byte{first, second} {
 			if c.handleCallFrame(frameType(kind), payload) != nil {
@@ -237,7 +240,7 @@ func FuzzAlive(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, answer bool, payload []byte) {
 		x, y := net.Pipe()
 		defer y.Close()
-		c := newConn(n, x, session{class: classCalls, remote: Remote{Cluster: testCluster}}, "", false)
+		c := newConn(n, x, session{class: classCalls, remote: Remote{Role: Member, Cluster: testCluster}}, "")
 		defer c.fail(errClosed)
 		kind := frameProbe
 		if answer {
@@ -262,7 +265,7 @@ func FuzzSequence(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		x, y := net.Pipe()
 		defer y.Close()
-		c := newConn(n, x, session{class: Beats, remote: Remote{Cluster: testCluster}}, "", false)
+		c := newConn(n, x, session{class: Beats, remote: Remote{Role: Member, Cluster: testCluster}}, "")
 		defer c.fail(errClosed)
 		heard = 0
 		_, size := binary.Uvarint(payload)

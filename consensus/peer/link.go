@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -163,6 +165,7 @@ func (l *link) takeCopy() linkCopy {
 // dialler is the state of a link's goroutine.
 type dialler struct {
 	*link                          // provides net, key and state; its mutable fields are written under Net.mu
+	log          *slog.Logger      // rate-limited, because the peer decides how often its link changes
 	reported     Remote            // the peer as last passed to OnLink
 	wasUp        bool              // the link has been up
 	nextDial     time.Time         // time of the next attempt
@@ -180,7 +183,7 @@ type dialler struct {
 // dials one missing connection, probes whether the peer has exited, or sleeps until one of these is
 // due or the state changes.
 func (l *link) run(ctx context.Context) {
-	d := dialler{link: l, loggedErrors: map[string]string{}}
+	d := dialler{link: l, log: loglimit.New(l.net.log), loggedErrors: map[string]string{}}
 	v := l.takeCopy()
 	d.waitForPeerDial(v)
 	for ; ctx.Err() == nil; v = l.takeCopy() {
@@ -242,7 +245,7 @@ func (l *link) removeIfUnused() bool {
 // timeout. A restart of the peer is reported as a loss followed by LinkUp.
 func (d *dialler) reportChanges(ctx context.Context, v linkCopy) {
 	if v.lost != nil && d.link.state == LinkUp {
-		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)
+		d.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)
 		state := LinkDown
 		// Probe the dialled address or, if the peer had dialled, the one that it advertised.
 		d.lostAddr = v.lost.addr
@@ -269,11 +272,7 @@ func (d *dialler) reportChanges(ctx context.Context, v linkCopy) {
 	if d.state != LinkUp {
 		d.wasUp, d.reported = true, v.remote
 		d.setState(v.remote, LinkUp)
-		addr := v.remote.Addr
-		if d.net.isArbitrator() { // an arbitrator's clients can advertise any endpoint
-			addr = v.remote.Source.String()
-		}
-		d.net.log.Info("link up", "peer", d.key.uuid.Short(), "host", v.remote.Host, "addr", addr)
+		d.log.Info("link up", "peer", d.key.uuid.Short(), "host", v.remote.Host, "addr", v.remote.Addr)
 	}
 }
 
@@ -382,7 +381,7 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 	c, err := d.net.dial(ctx, addr, v.missing[0], v.self, *v.peer)
 	if err == nil {
 		d.net.serve(c)
-		if c.arbitrator {
+		if c.remote.Role == Arbitrator {
 			d.nextDial = time.Now().Add(maxRedialDelay) // in case it must be renewed again
 		}
 		return
@@ -454,7 +453,7 @@ func (d *dialler) recordFailure(addr string, err error) {
 			clear(d.loggedErrors) // the peer has changed its address often
 		}
 		d.loggedErrors[addr] = kind
-		n.log.Warn("peer not connected", "peer", d.key.uuid.Short(), "addr", addr, "reason", kind, "err", err)
+		d.log.Warn("peer not connected", "peer", d.key.uuid.Short(), "addr", addr, "reason", kind, "err", err)
 	}
 }
 
@@ -462,7 +461,7 @@ func (d *dialler) recordFailure(addr string, err error) {
 func (d *dialler) clearFailures(v linkCopy) {
 	d.backoff = 0
 	if len(d.loggedErrors) > 0 {
-		d.net.log.Info("peer connected again", "peer", d.key.uuid.Short(), "addr", v.remote.Addr)
+		d.log.Info("peer connected again", "peer", d.key.uuid.Short(), "addr", v.remote.Addr)
 		clear(d.loggedErrors)
 	}
 	d.net.mu.Lock()

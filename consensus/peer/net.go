@@ -93,8 +93,8 @@ type linkKey struct {
 
 // method is a registered handler. Exactly one field is set.
 type method struct {
-	members Handler     // serves only members of the cluster
-	all     OpenHandler // also serves unauthenticated peers
+	members Handler     // serves only a Member
+	all     OpenHandler // also serves a Stranger and a Client
 }
 
 // NewNet returns a Net that neither listens nor dials until Run.
@@ -367,12 +367,14 @@ func (n *Net) Close(r Remote) {
 	}
 }
 
-// Handle registers a method that members may call. It must be called before Run.
+// Handle registers a method that only a Member may call. It must be called before Run.
 func (n *Net) Handle(name string, h Handler) { n.methods[name] = method{members: h} }
 
-// HandleAll registers a method that unauthenticated peers may also call. It must be called before
-// Run.
+// HandleAll registers a method that a Stranger or a Client may also call. It must be called before Run.
 func (n *Net) HandleAll(name string, h OpenHandler) { n.methods[name] = method{all: h} }
+
+// Methods returns the sorted names of all registered methods.
+func (n *Net) Methods() []string { return slices.Sorted(maps.Keys(n.methods)) }
 
 // Call invokes a method on a directory of the local cluster and waits for the response. It returns
 // ErrUnreachable at once if there is no connection.
@@ -396,14 +398,28 @@ func (n *Net) CallAddr(ctx context.Context, addr string, key Secret, name string
 // CallPinned is like CallAddr, but sends the request only to a peer that proves that it is the
 // directory pin. The zero pin accepts any peer.
 func (n *Net) CallPinned(ctx context.Context, addr string, pin id.UUID, key Secret, name string, req []byte) ([]byte, error) {
-	return n.callOnce(ctx, addr, Identity{}, Peer{UUID: pin, AdmissionKey: key}, name, req)
+	body, _, err := n.callOnce(ctx, addr, Identity{}, Peer{UUID: pin, AdmissionKey: key}, name, req)
+	return body, err
 }
 
-// callOnce runs one call over a dedicated connection.
-func (n *Net) callOnce(ctx context.Context, addr string, self Identity, p Peer, name string, req []byte) ([]byte, error) {
+// Lookup is CallAddr for CallLookup. It also returns the directory that has responded, as the handshake
+// has proved it. It returns ErrTooLarge for a response that no honest peer would send.
+func (n *Net) Lookup(ctx context.Context, addr string, key Secret, req []byte) (body []byte, by id.UUID, _ error) {
+	body, by, err := n.callOnce(ctx, addr, Identity{}, Peer{AdmissionKey: key}, CallLookup, req)
+	if len(body) > maxLookupBytes {
+		return nil, id.UUID{}, fmt.Errorf("%s: call %s: %w", addr, CallLookup, ErrTooLarge)
+	}
+	return body, by, err
+}
+
+// maxLookupBytes has room for the endpoints of all hosts of a cluster, and for the other fields.
+const maxLookupBytes = 2 * maxHosts * maxAddr
+
+// callOnce runs one call over a dedicated connection, and returns the response and its sender.
+func (n *Net) callOnce(ctx context.Context, addr string, self Identity, p Peer, name string, req []byte) ([]byte, id.UUID, error) {
 	c, err := n.dial(ctx, addr, classCalls, self, p)
 	if err != nil {
-		return nil, fmt.Errorf("call %s: %w: %w", name, ErrUnreachable, err) // err includes addr
+		return nil, id.UUID{}, fmt.Errorf("call %s: %w: %w", name, ErrUnreachable, err) // err includes addr
 	}
 
 	var serving sync.WaitGroup
@@ -413,9 +429,9 @@ func (n *Net) callOnce(ctx context.Context, addr string, self Identity, p Peer, 
 
 	body, err := c.do(ctx, name, req)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", addr, err)
+		return nil, id.UUID{}, fmt.Errorf("%s: %w", addr, err)
 	}
-	return body, nil
+	return body, c.remote.UUID, nil
 }
 
 // Links returns the state of all links, ordered by cluster and UUID.

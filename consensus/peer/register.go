@@ -56,9 +56,8 @@ func (n *Net) register(c *conn) bool {
 	l.conns[c.class], l.remote = c, c.remote
 	l.dialled = c.addr
 	if c.class == Beats {
-		dialledArbitrator := !c.accepted() && c.arbitrator
 		provedPreviousSecret := c.secretVersion != self.SecretVersion
-		l.renew = dialledArbitrator && provedPreviousSecret
+		l.renew = c.remote.Role == Arbitrator && provedPreviousSecret
 	}
 
 	l.served[c] = struct{}{}
@@ -74,7 +73,7 @@ func (n *Net) register(c *conn) bool {
 	if c.class == Beats && sequence > 0 {
 		c.queueControl(control{kind: frameSequence, id: sequence})
 	}
-	if c.arbitrator && !c.accepted() && n.cfg.Version != "" {
+	if c.remote.Role == Arbitrator && n.cfg.Version != "" {
 		c.push([]Message{{Kind: KindVersion, Version: n.cfg.Version}}) // only for display, so a loss is harmless
 	}
 

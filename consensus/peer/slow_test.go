@@ -80,7 +80,7 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := newConn(&Net{}, nil, session{class: Bulk, seal: seal}, "", false)
+	c := newConn(&Net{}, nil, session{class: Bulk, seal: seal}, "")
 	const count, size = 100, 100 << 10
 	c.push(entries(count, size))
 	total := 0

@@ -228,12 +228,12 @@ func (h *testHost) current() (*Host, *consensus.Host) {
 // notifyLink reports the state of the connection to u to h's groups.
 func (h *testHost) notifyLink(u id.UUID, state peer.LinkState) {
 	_, groups := h.current()
-	groups.LinkChanged(peer.Remote{UUID: u, Host: 1, Level: level.Newest}, state)
+	groups.LinkChanged(peer.Remote{Role: peer.Member, UUID: u, Host: 1, Level: level.Newest}, state)
 }
 
-func (h *testHost) receive(from id.UUID, class peer.Class, msgs []peer.Message) {
+func (h *testHost) receive(from peer.Remote, msgs []peer.Message) {
 	_, groups := h.current()
-	groups.Receive(from, class, msgs)
+	groups.Receive(from, msgs)
 }
 
 func (h *testHost) hasUUID(u id.UUID) bool {
@@ -317,7 +317,7 @@ func (h *testHost) SetPeers(peers []peer.Peer) {
 	defer h.mu.Unlock()
 	for _, p := range peers {
 		if p.Arbitrator && !slices.ContainsFunc(h.peers, func(old peer.Peer) bool { return old.UUID == p.UUID }) {
-			h.groups.LinkChanged(peer.Remote{UUID: p.UUID, Level: level.Newest}, peer.LinkUp)
+			h.groups.LinkChanged(peer.Remote{Role: peer.Arbitrator, UUID: p.UUID, Level: level.Newest}, peer.LinkUp)
 		}
 	}
 	h.peers = peers
@@ -382,10 +382,18 @@ func (*testHost) CallArbitrator(context.Context, id.UUID, string, []byte) ([]byt
 	return nil, peer.ErrNoMethod
 }
 
-func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, _ peer.Secret, method string, req []byte) ([]byte, error) {
-	if addr == addrW && method == peer.CallLookup && h.reachesArbitrator(id.UUID{}) {
-		return h.cluster.lookup(req)
+func (h *testHost) Lookup(ctx context.Context, addr string, key peer.Secret, req []byte) ([]byte, id.UUID, error) {
+	if addr == addrW && h.reachesArbitrator(id.UUID{}) {
+		body, err := h.cluster.lookup(req)
+		h.cluster.mu.Lock()
+		defer h.cluster.mu.Unlock()
+		return body, h.cluster.arb.uuid, err
 	}
+	body, err := h.CallPinned(ctx, addr, id.UUID{}, key, peer.CallLookup, req)
+	return body, id.UUID{}, err
+}
+
+func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, _ peer.Secret, method string, req []byte) ([]byte, error) {
 	if addr == h.alias || addr == h.addr {
 		return nil, fmt.Errorf("%w: %w", peer.ErrUnreachable, peer.ErrSelf)
 	}
@@ -494,7 +502,7 @@ func (h *testHost) Send(to id.UUID, class peer.Class, msgs []peer.Message) bool 
 	h.mu.Unlock()
 	time.AfterFunc(frameTime, func() {
 		if h.member(to) == other && other.alive() {
-			other.receive(from, class, msgs)
+			other.receive(peer.Remote{Role: peer.Member, UUID: from}, msgs)
 		}
 	})
 	return true
@@ -535,7 +543,7 @@ func (tc *testCluster) deliverFromArbitrator(e arbitrator.Send) {
 		if h.hasUUID(e.To) {
 			time.AfterFunc(frameTime, func() {
 				if h.alive() && h.reachesArbitrator(from) {
-					h.receive(from, peer.Beats, e.Messages)
+					h.receive(peer.Remote{Role: peer.Arbitrator, UUID: from}, e.Messages)
 				}
 			})
 		}

@@ -104,6 +104,7 @@ func (c Config) Check() error {
 type Net interface {
 	Call(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 	CallPinned(ctx context.Context, addr string, pin id.UUID, admission peer.Secret, method string, req []byte) ([]byte, error)
+	Lookup(ctx context.Context, addr string, admission peer.Secret, req []byte) (body []byte, by id.UUID, err error)
 	CallArbitrator(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 	Handle(method string, h peer.Handler)
 	HandleAll(method string, h peer.OpenHandler)

@@ -119,13 +119,26 @@ func (h *Host) ensureMember(ctx context.Context) error {
 func (h *Host) lookup(ctx context.Context, addr string) (lookupResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	return h.callLookup(ctx, addr, peer.Secret{}, nil)
+	return h.callLookup(ctx, addr, peer.Secret{}, h.newLookup(nil))
 }
 
-func (h *Host) callLookup(ctx context.Context, addr string, admission peer.Secret, challenge []byte) (lookupResponse, error) {
-	q := lookupRequest{EndPoint: h.cfg.EndPoint, Cluster: h.record.Identity().Cluster, Challenge: challenge}
+func (h *Host) newLookup(challenge []byte) lookupRequest {
+	return lookupRequest{EndPoint: h.cfg.EndPoint, Cluster: h.record.Identity().Cluster, Challenge: challenge}
+}
+
+// callLookup sends q to addr. The Witness of the result, if any, is the directory that has responded.
+func (h *Host) callLookup(ctx context.Context, addr string, admission peer.Secret, q lookupRequest) (lookupResponse, error) {
 	var a lookupResponse
-	err := h.callUnauthenticated(ctx, addr, admission, peer.CallLookup, q, &a)
+	var by id.UUID
+	err := callUnauthenticated(addr, peer.CallLookup, q, &a, func(body []byte) (reply []byte, err error) {
+		reply, by, err = h.net.Lookup(ctx, addr, admission, body)
+		return reply, err
+	})
+
+	// Otherwise an arbitrator could have a data host or the spare recorded as its successor.
+	if a.Witness != "" && a.Witness != by.String() {
+		return lookupResponse{}, fmt.Errorf("call %s at %s: the response names another directory than its sender", peer.CallLookup, addr)
+	}
 	return a, err
 }
 
@@ -136,7 +149,7 @@ func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupRespons
 	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
 	key, verifier := h.View().EnrolKey(h.cfg.EnrolKey), peer.NewKey()
-	a, err := h.callLookup(ctx, addr, key, verifier.Public())
+	a, err := h.callLookup(ctx, addr, key, h.newLookup(verifier.Public()))
 	a.keyed = key != peer.Secret{}
 	if witness, err := id.ParseUUID(a.Witness); err == nil {
 		a.formerWitness = verifier.Endorser(witness, a.Endorsement)
@@ -153,17 +166,13 @@ func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupRespons
 	return a, err
 }
 
-// callUnauthenticated makes a JSON call to addr that does not require cluster membership.
-func (h *Host) callUnauthenticated(ctx context.Context, addr string, admission peer.Secret, method string, request, answer any) error {
+// callUnauthenticated encodes request in JSON, passes it to call, and decodes the response. addr and method are for errors.
+func callUnauthenticated(addr, method string, request, answer any, call func(body []byte) ([]byte, error)) error {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return fmt.Errorf("call %s: %w", method, err)
 	}
-	var pin id.UUID
-	if method == callJoin { // after tnode join, an impostor must not be able to admit this host
-		pin = h.record.Identity().Inviter
-	}
-	reply, err := h.net.CallPinned(ctx, addr, pin, admission, method, body)
+	reply, err := call(body)
 	if err != nil {
 		return err // the error already names method and addr
 	}
@@ -182,25 +191,35 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 			if addr == "" || addr == h.cfg.EndPoint {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-			var a joinResponse
-			err := h.callUnauthenticated(ctx, addr, peer.Secret{}, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a)
-			cancel()
-			switch {
+			switch a, err := h.requestJoin(ctx, addr); {
 			case err == nil:
 				return h.finishJoin(a)
 			case errors.Is(err, peer.ErrSelf) && addr == h.cfg.FirstEP:
 				return fmt.Errorf("firstEp %s is this host, but its endpoint is %s: make firstEp match fqdn and serverPort",
 					addr, h.cfg.EndPoint)
 			case errors.Is(err, peer.ErrSelf):
-				continue // secondEp is an alias of this host
+				// secondEp is an alias of this host.
+			default:
+				h.logNotAdmitted(log, logged, addr, err)
 			}
-			h.logNotAdmitted(log, logged, addr, err)
 		}
 		if err := loop.Pause(ctx, joinRetryInterval); err != nil {
 			return err
 		}
 	}
+}
+
+// requestJoin sends one join request to addr.
+func (h *Host) requestJoin(ctx context.Context, addr string) (joinResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+
+	var a joinResponse
+	inviter := h.record.Identity().Inviter // after tnode join, an impostor must not be able to admit this host
+	err := callUnauthenticated(addr, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a, func(body []byte) ([]byte, error) {
+		return h.net.CallPinned(ctx, addr, inviter, peer.Secret{}, callJoin, body)
+	})
+	return a, err
 }
 
 // logNotAdmitted logs why this host has not been admitted and updates its readiness. logged holds

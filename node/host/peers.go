@@ -158,6 +158,9 @@ const (
 	maxLocateBackoff = time.Minute
 )
 
+// maxGuessedEndPoints is the most hosts that an honest arbitrator stores for a cluster.
+const maxGuessedEndPoints = 64
+
 // locateHosts asks the arbitrator for the addresses of disconnected hosts. The arbitrator
 // has a configured address and stores the last endpoint of each host, so two hosts that have both moved
 // can find each other through it.
@@ -178,6 +181,7 @@ func (h *Host) locateHosts(ctx context.Context) error {
 			if err != nil || a.Cluster != v.Cluster.ID {
 				continue // the connection status already shows the problem
 			}
+			a.Others = a.Others[:min(len(a.Others), maxGuessedEndPoints)]
 			if was := h.memberEndPoints.Load(); was == nil || !slices.Equal(*was, a.Others) {
 				h.memberEndPoints.Store(&a.Others)
 				h.HintsChanged()

@@ -62,8 +62,7 @@ func (h *Host) probeDisconnected(ctx context.Context) error {
 func (h *Host) probe(ctx context.Context, d meta.Dnode) plan.Unready {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	var a lookupResponse
-	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, peer.CallLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
+	a, err := h.callLookup(ctx, d.EndPoint, peer.Secret{}, lookupRequest{EndPoint: h.cfg.EndPoint})
 	switch {
 	case err != nil || a.Witness != "": // no data host answered
 		return status.DNSFailure(err)

@@ -16,7 +16,7 @@ import (
 // whether the request took effect (forward.go). The prefix of a constant shows its layer:
 //
 //	prefix   registered with          sent with                 addressed to
-//	call     Net.Handle, HandleAll    Net.Call, CallPinned      a machine
+//	call     Net.Handle, HandleAll    Net.Call, Lookup          a machine
 //	method   Host.Handle              Host.Forward, Ask, try    a group; usually its leader
 
 // The methods with formats of their own. Unless noted, the mnode leader serves them.

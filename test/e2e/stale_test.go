@@ -259,6 +259,36 @@ func TestArbitratorDetectsStaleHost(t *testing.T) {
 	checkSameDigests(t, c, a, b, 10)
 }
 
+// TestBothHostsReverted starts two reverted hosts, which accept each other, before their arbitrator returns. It alone
+// remembers their later state. Its verdict must stop them although they are connected and in sync.
+func TestBothHostsReverted(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	a.Stop()
+	b.Stop()
+	revertA, revertB := saveDataDir(t, a), saveDataDir(t, b)
+	a.Start()
+	b.Start()
+	awaitInSync(t, c)
+	await(t, "the arbitrator has met the later starts", func() bool {
+		st, err := arb.ArbitratorStatus()
+		return err == nil && len(st.Clusters) == 1 && st.Clusters[0].Hosts[0].Connected && st.Clusters[0].Hosts[1].Connected
+	})
+	a.Stop()
+	b.Stop()
+	arb.Stop()
+
+	revertA()
+	revertB()
+	a.Start()
+	b.Start()
+	insertRows(t, c, 0, 1) // without the arbitrator, this needs both hosts
+	arb.Start()
+	for _, h := range []*process{a, b} {
+		h.AwaitLog("stopped serving: stale data directory")
+	}
+}
+
 // TestStaleArbitratorDirectory reverts the arbitrator's data directory, so it may have lost votes.
 // The hosts must reject it. It then stops voting and takes a new identity, which the cluster
 // enrols.

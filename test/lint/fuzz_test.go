@@ -76,7 +76,7 @@ var notFuzzed = map[string]string{
 	"client.Client.ChecksumBetween":                     plainJSON,
 	"cli/pipe.probeHTTPPort":                            plainJSON,
 	"cli/pipe.Tool.open":                                "one number in a response to its own request",
-	"node/host.Host.callUnauthenticated":                plainJSON,
+	"node/host.callUnauthenticated":                     plainJSON,
 	"node/query.Engine.sendAlignStep":                   plainJSON,
 	"node/host.Host.exec":                               plainJSON + ", and FuzzDecodeView covers the view in it",
 }

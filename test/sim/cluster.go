@@ -37,6 +37,7 @@ type cluster struct {
 	witnessRTT      time.Duration   // extra round-trip time to the arbitrator
 
 	witnessCloned bool // the arbitrator has run twice (scenarios_twin.go)
+	witnessLies   bool // an arbitrator sends false messages (scenarios_liar.go)
 	diverged      bool // a host has reported a divergence
 
 	pinStep        id.Index // see pinnedAfter; zero disables retention pins
@@ -224,7 +225,15 @@ func (b *box) dialAll() {
 
 // remote returns b as the other side of a connection sees it.
 func (b *box) remote() peer.Remote {
-	return peer.Remote{Cluster: clusterID, UUID: b.uuid, Host: b.number, Addr: b.name, Start: b.lineage().Start}
+	return peer.Remote{Role: b.role(), Cluster: clusterID, UUID: b.uuid, Host: b.number, Addr: b.name, Start: b.lineage().Start}
+}
+
+// role returns what a handshake tells a data host about b.
+func (b *box) role() peer.Role {
+	if b.witness {
+		return peer.Arbitrator
+	}
+	return peer.Member
 }
 
 func (b *box) String() string { return b.name }

@@ -96,13 +96,12 @@ func (h *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
-	reply, err := h.net.CallAddr(ctx, addr, h.enrol, peer.CallLookup, body)
+	reply, u, err := h.net.Lookup(ctx, addr, h.enrol, body)
 	var response struct{ Witness string }
 	if err != nil || json.Unmarshal(reply, &response) != nil {
 		return id.UUID{}
 	}
-	u, err := id.ParseUUID(response.Witness)
-	if err != nil {
+	if response.Witness == "" {
 		return id.UUID{} // a data host
 	}
 	h.responded[u] = true // it is alive, even if the operator declares it lost

@@ -272,7 +272,7 @@ func (h *StoppedHost) listen(ctx context.Context, handler peer.Handler) (done <-
 		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
 		Verify: lineages.Verify, OnSequence: lineages.ObserveSequence,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
-			if from.Host != 0 {
+			if from.Role != peer.Arbitrator {
 				return // Raft messages of a running data host
 			}
 			select {

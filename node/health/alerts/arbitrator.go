@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file covers the alerts of the arbitrator, which is the only machine that can report the loss of all
@@ -58,17 +59,17 @@ func (s *Sender) testArbitrator(ctx context.Context, arbitrator id.UUID, name st
 	if err == nil {
 		err = json.Unmarshal(response, &results)
 	}
-	switch {
-	case errors.Is(err, peer.ErrNoMethod):
-		err = errors.New("it runs an older release: upgrade it, or run tarbitrator alerts test there")
-	case err == nil && len(results) == 0:
+	if err == nil && len(results) == 0 {
 		err = errors.New("it has no target: run tarbitrator alerts add URL there")
 	}
 	if err != nil {
 		return notTested(name, err)
 	}
-	for i := range results {
-		results[i].From = name
+
+	// The operator's terminal shows these texts, and the arbitrator is not trusted.
+	const maxTextBytes = 1 << 10
+	for i, r := range results {
+		results[i] = notify.Result{From: name, Target: printable.Line(r.Target, maxTextBytes), Error: printable.Line(r.Error, maxTextBytes)}
 	}
 	return results
 }

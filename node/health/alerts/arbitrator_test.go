@@ -67,7 +67,7 @@ func TestAlertTestIncludesArbitrator(t *testing.T) {
 	for want, change := range map[string]func(*arbitratorOnly){
 		"{arbitrator mail-1  false}": func(*arbitratorOnly) {},
 		"has no target":              func(a *arbitratorOnly) { a.response = "[]" },
-		"older release":              func(a *arbitratorOnly) { a.err = peer.ErrNoMethod },
+		"{arbitrator a b c d false}": func(a *arbitratorOnly) { a.response = `[{"target":"a\u001bb","error":"c\nd"}]` },
 		"offline true":               func(a *arbitratorOnly) { a.err = peer.ErrUnreachable },
 	} {
 		a, s := newArbitratorOnly()

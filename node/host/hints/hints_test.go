@@ -22,7 +22,7 @@ func testGossip(log *bytes.Buffer) *Gossip {
 }
 
 func linkTo(n byte, boot uint64, addr string) peer.Link {
-	return peer.Link{State: peer.LinkUp, Remote: peer.Remote{UUID: id.UUID{n}, Host: id.Host(n), Addr: addr, Start: peer.Start{Boot: boot}}}
+	return peer.Link{State: peer.LinkUp, Remote: peer.Remote{Role: peer.Member, UUID: id.UUID{n}, Host: id.Host(n), Addr: addr, Start: peer.Start{Boot: boot}}}
 }
 
 // TestExpectedHosts checks the candidate addresses of members. They use the gossip port that a
@@ -34,7 +34,7 @@ func TestExpectedHosts(t *testing.T) {
 		{ID: 4, EndPoint: "d:1"}, // admitted, but has never joined
 	}}
 	links := []peer.Link{linkTo(2, 5, "b2:1"), linkTo(9, 1, ""), {Remote: peer.Remote{UUID: id.UUID{3}, Host: 3}}}
-	links[1].Remote.Host = 0 // the arbitrator
+	links[1].Remote.Role = peer.Arbitrator
 	where := func(d meta.Dnode) []string { return []string{d.EndPoint} }
 	expect := func(what string, want ...gossip.ExpectedHost) {
 		t.Helper()

@@ -165,7 +165,7 @@ func (g *Gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range links {
-		if r := l.Remote; l.State == peer.LinkUp && r.Host != 0 && g.mu.replies[r.UUID].start != r.Start {
+		if r := l.Remote; l.State == peer.LinkUp && r.Role == peer.Member && g.mu.replies[r.UUID].start != r.Start {
 			pending = append(pending, r)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
@@ -46,8 +47,8 @@ const (
 // do no disk I/O, so the network's callbacks may call them.
 type Lineages struct {
 	path string
-	log  *slog.Logger
-	wake loop.Waker // triggers a save before the next tick
+	log  *slog.Logger // rate-limited, because an arbitrator can present another lineage in each handshake
+	wake loop.Waker   // triggers a save before the next tick
 
 	mu struct {
 		sync.Mutex
@@ -69,7 +70,7 @@ type lineageEntry struct {
 // OpenLineages loads the lineages saved in dir. If the file and its mirror are unreadable, it logs an error and
 // starts empty, since only the detection of stale directories is weakened.
 func OpenLineages(dir string, log *slog.Logger) *Lineages {
-	s := &Lineages{path: filepath.Join(dir, lineagesName), log: log, wake: loop.NewWaker()}
+	s := &Lineages{path: filepath.Join(dir, lineagesName), log: loglimit.New(log), wake: loop.NewWaker()}
 	s.mu.seen, s.mu.stale = map[id.UUID]peer.LastSeen{}, map[id.UUID]error{}
 	b, err := checkfile.ReadMirrored(s.path, checkfile.Reader(lineagesMagic))
 	if errors.Is(err, fs.ErrNotExist) {
