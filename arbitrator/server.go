@@ -414,6 +414,11 @@ func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 
 // onSequence records a host's WAL sequence number, and disconnects a host that was declared lost.
 func (s *Server) onSequence(from peer.Remote, sequence uint64) {
+	// The connection may have claimed the cluster's ID, with a key of its own, before that cluster enrolled.
+	if s.checkEnrolled(from) != nil {
+		return
+	}
+
 	s.store.RecordSequence(from, sequence)
 	s.store.MarkAlive(from, time.Now())
 	if s.store.FenceIfLost(from) {

@@ -652,3 +652,16 @@ func TestRetirementRegistersItsCluster(t *testing.T) {
 		t.Errorf("%d clusters are registered, but %d have records", len(st.Clusters), st.Counts.Clusters)
 	}
 }
+
+// A connection may claim a cluster's ID before that cluster enrols. It must not get a host into the cluster's record.
+func TestImpostorRecordsNoHost(t *testing.T) {
+	s := serve(t, waltest.NewDisk(3))
+	connect(t, s.addr, s.store.UUID(), hostOne).enroll(t, 7, 3)
+
+	impostor := peer.Identity{Cluster: testCluster, Host: 1, Secret: peer.Secret{1}}
+	keys := impostor.VotesKeys()
+	s.onSequence(peer.Remote{Role: peer.Client, Cluster: testCluster, UUID: id.UUID{6}, Host: 1, Addr: "impostor:6030", Proved: keys.Newest}, 9)
+	if got := s.store.Clusters()[testCluster][1]; got.Addr != "host:6030" {
+		t.Errorf("dnode 1 is recorded as %+v", got)
+	}
+}
