@@ -53,7 +53,12 @@ func (m *Master) startActions(ctx context.Context, now time.Time, actions []plan
 		if d.Request.Account != "" && !rate.WithinShare(held[d.Request.Account]+1, maxActions-before-1, 1) {
 			continue
 		}
-		m.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return m.execute(ctx, a) })
+
+		act := func(ctx context.Context) (func(), error) { return m.execute(ctx, a) }
+		if p, ok := a.(plan.Propose); ok && !m.renewals.allows(now, p.Command) {
+			act = func(context.Context) (func(), error) { return nil, errTooManyRenewals }
+		}
+		m.startAction(ctx, now, a.Key(), act)
 		held[d.Request.Account] += len(m.running) - before
 	}
 }
@@ -91,7 +96,10 @@ func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err 
 		if err == nil {
 			err = result.Error()
 		}
-		return func() { m.logCommand(a.Command) }, err
+		return func() {
+			m.renewals.record(time.Now(), a.Command)
+			m.logCommand(a.Command)
+		}, err
 	case plan.Enroll:
 		if !m.executor.Linked(a.Witness) {
 			return nil, errors.New("the arbitrator is not connected")

@@ -117,6 +117,7 @@ type Master struct {
 	pushed     map[id.Host]id.Index     // newest View that a host has confirmed
 	warned     bool                     // warnEvenReplicas has logged its warning
 	taskLogs   map[string]taskLogState  // log state of unfinished tasks
+	renewals   renewals                 // of the arbitrator and its witnesses; it outlasts a term
 	done       chan actionResult
 	wg         sync.WaitGroup
 }
@@ -130,6 +131,7 @@ func NewMaster(cfg MasterConfig, replica *Mnode, executor Executor, log *slog.Lo
 		log:           log,
 		placing:       make(chan struct{}, 1),
 		requiredLevel: command.RequiredLevel,
+		renewals:      renewals{},
 	}
 	m.mu.outdated = map[string]bool{}
 	m.mu.facts = m.newFacts()
