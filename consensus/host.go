@@ -178,7 +178,7 @@ func (h *Host) DiskDamaged(damaged bool) { h.inbox.put(core.DiskDamaged{Damaged:
 // Receive accepts one frame from a directory that the transport has authenticated. It blocks while
 // too many frames are queued, which applies backpressure to the sender and bounds memory use.
 func (h *Host) Receive(from peer.Remote, msgs []peer.Message) {
-	h.inbox.putFrame(core.Received{From: from.UUID, Messages: msgs})
+	h.inbox.putFrame(core.Received{From: from.UUID, Role: from.Role, Messages: msgs})
 }
 
 // LinkChanged records the state of the transport's link to a directory.

@@ -20,7 +20,7 @@ func avoidsFullDisk(cl *cluster, a, b *host) bool {
 
 // learnsWitnessSync is the scenario of KindDiskResponse.
 func learnsWitnessSync(cl *cluster, a, b *host) bool {
-	a.inbox = append(a.inbox, Received{From: b.uuid, Messages: cl.wire([]peer.Message{{Kind: peer.KindDiskResponse, SyncTime: time.Second}})})
+	a.inbox = append(a.inbox, Received{From: b.uuid, Role: peer.Member, Messages: cl.wire([]peer.Message{{Kind: peer.KindDiskResponse, SyncTime: time.Second}})})
 	cl.settle()
 	return a.m.peer(b.uuid).witnessSync > 0
 }
@@ -33,7 +33,7 @@ func TestCatchingUpIsNotSlow(t *testing.T) {
 		if catchesUp {
 			l.step(l.heartbeat(1), l.offer(1))
 		}
-		fast := Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindHostState, State: peer.HostState{SyncTime: time.Millisecond}}}}
+		fast := Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindHostState, State: peer.HostState{SyncTime: time.Millisecond}}}}
 		for ; l.now < speedSeconds*time.Second; l.now += syncTime {
 			l.m.Step(l.now, []Event{Written{Seq: l.m.seq}, l.heartbeat(1), fast, Tick{}, HealthCheck{}}) // the check causes a Write
 		}

@@ -28,6 +28,7 @@ type (
 	// authenticated From.
 	Received struct {
 		From     id.UUID
+		Role     peer.Role // of From; only the messages of a peer.Member bypass the gate (gate.go)
 		Messages []peer.Message
 	}
 

@@ -44,12 +44,15 @@ type feeder struct {
 	responseTime time.Duration    // smoothed response time
 	resends      int              // resends since the last response
 
-	refusal peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
+	refusal       peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
+	refusalLogged bool
 
 	// Heartbeats (heartbeat.go).
 	listed      bool   // the group needed a heartbeat in the last tick
 	readContext []byte // of the last heartbeat that was sent for a read
 	readSentAt  time.Duration
+	// nextResponseTick is the value of Machine.ticks from which the gate admits another response to a heartbeat.
+	nextResponseTick int
 }
 
 // resendAfter returns the timeout for an unanswered feed (R12). It starts at twice the response

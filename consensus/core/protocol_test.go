@@ -161,7 +161,7 @@ func TestLateRefusalDoesNotEndARetirement(t *testing.T) {
 	cl, a, _ := newPair(t)
 	cl.offline["arbitrator"] = true
 	a.inbox = append(a.inbox, EnrollWitness{Group: 7, To: 3, Witness: arbUUID, Retire: true, Ticket: 1},
-		Received{From: arbUUID, Messages: []peer.Message{{Kind: peer.KindRefusal, Group: 7, From: 3, Refusal: peer.Full}}})
+		Received{From: arbUUID, Role: peer.Arbitrator, Messages: []peer.Message{{Kind: peer.KindRefusal, Group: 7, From: 3, Refusal: peer.Full}}})
 	cl.settle()
 	if err, answered := cl.answers[1]; answered {
 		t.Errorf("the retirement ended with %v", err)

@@ -10,6 +10,8 @@ import (
 // This file dispatches incoming messages, and filters Raft messages before the library sees them.
 // It runs inside Machine.Step, which owns all the state. A witness is an arbitrator.
 //
+// The messages of an arbitrator first pass the gate (gate.go).
+//
 // A message names its sender by replica id, but the transport authenticates only the UUID of the
 // sending data directory. The group's configuration binds each member's id to one directory.
 //
@@ -23,8 +25,13 @@ func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
 	l.heard, l.heardAt, l.heardTick = true, m.now, m.ticks
 
+	admitted := func(msg *peer.Message) bool { return e.Role == peer.Member || m.admits(e.From, msg) }
 	for i := range e.Messages {
 		msg := &e.Messages[i]
+		if !admitted(msg) {
+			continue
+		}
+
 		switch msg.Kind {
 		case peer.KindPong:
 			if msg.Group == 0 {
@@ -35,7 +42,9 @@ func (m *Machine) receive(e Received) {
 		case peer.KindHostHeartbeatAck:
 			l.heartbeat.unanswered = false
 			for _, h := range msg.Heartbeats {
-				m.receiveForGroup(e.From, h.Response())
+				if response := h.Response(); admitted(response) {
+					m.receiveForGroup(e.From, response)
+				}
 			}
 		case peer.KindBeacon:
 			m.heardBeacon(e.From)
@@ -210,12 +219,18 @@ func (m *Machine) answeredInTerm(g *group, from id.UUID, r *raftpb.Message) {
 	}
 }
 
-// handleRefusal records and logs an arbitrator's refusal.
+// handleRefusal records an arbitrator's refusal. It logs only the first one of a term, so that an arbitrator
+// cannot fill the log, which is also the audit log.
 func (m *Machine) handleRefusal(g *group, from Member, msg *peer.Message) {
 	f := findFeeder(g.feeders, from.Replica)
-	if f == nil || f.refusal == msg.Refusal {
+	if f == nil {
 		return
 	}
 	f.refusal = msg.Refusal
+	if f.refusalLogged {
+		return
+	}
+
+	f.refusalLogged = true
 	m.out.report(g.id, true, "request refused by the arbitrator", "reason", msg.Refusal.String(), "replica", from.Replica)
 }

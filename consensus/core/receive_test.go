@@ -22,7 +22,7 @@ func TestAckFromWrongDirectoryIsIgnored(t *testing.T) {
 		has := &raftpb.Message{
 			Type: raftpb.MsgAppResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(g.term)), Index: new(uint64(was + 1)),
 		}
-		a.inbox = append(a.inbox, Received{From: from, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 2, From: 2, To: 1, Raft: has}}})
+		a.inbox = append(a.inbox, Received{From: from, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 2, From: 2, To: 1, Raft: has}}})
 		s.settle()
 		return g.commit()
 	}
@@ -60,7 +60,7 @@ func TestEnrolmentResentOnConnect(t *testing.T) {
 		t.Errorf("asked %d times when another peer connected", n)
 	}
 	answer := peer.Message{Kind: peer.KindEnrolled, Group: 2, From: 3}
-	asked(30*time.Millisecond, Received{From: arbUUID, Messages: []peer.Message{answer}})
+	asked(30*time.Millisecond, Received{From: arbUUID, Role: peer.Arbitrator, Messages: []peer.Message{answer}})
 	if n := asked(40*time.Millisecond, Link{Peer: arbUUID, State: peer.LinkUp}); n != 0 {
 		t.Errorf("asked %d times after the answer", n)
 	}
@@ -78,7 +78,7 @@ func TestDeposedLeaderSendsNoHeartbeat(t *testing.T) {
 	}
 	g.election.partOfTick = 0 // the next tick is not passed to the library
 	newer := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(g.term + 1))}
-	heard := Received{From: b.uuid, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 2, From: 2, To: 1, Raft: newer}}}
+	heard := Received{From: b.uuid, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 2, From: 2, To: 1, Raft: newer}}}
 	for _, e := range a.m.Step(s.now+s.conf.Tick, []Event{heard, Tick{}}) {
 		send, _ := e.(Send)
 		for _, msg := range send.Messages {

@@ -63,13 +63,13 @@ func (l *lagging) offer(g id.Group) Event {
 		Index: proto.Uint64(100), LogTerm: proto.Uint64(5),
 		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: proto.Uint64(120), Term: proto.Uint64(5), ConfState: confOf(1, 2)}},
 	}
-	return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
+	return Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
 }
 
 // heartbeat returns a heartbeat, which tells the replica its leader.
 func (l *lagging) heartbeat(g id.Group) Event {
 	r := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: proto.Uint64(1), To: proto.Uint64(2), Term: proto.Uint64(5)}
-	return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
+	return Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindRaft, Group: g, From: 1, To: 2, Raft: r}}}
 }
 
 func (l *lagging) snapshotMeta(members []Member) SnapshotMeta {
@@ -292,7 +292,7 @@ func TestAppendDuringSnapshotInstall(t *testing.T) {
 	}
 	from := func(r *raftpb.Message) Event {
 		r.From, r.To, r.Term = proto.Uint64(1), proto.Uint64(2), proto.Uint64(5)
-		return Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 1, From: 1, To: 2, Raft: r}}}
+		return Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindRaft, Group: 1, From: 1, To: 2, Raft: r}}}
 	}
 	e := &raftpb.Entry{Index: proto.Uint64(111), Term: proto.Uint64(5), Data: []byte("x")}
 	l.step(from(&raftpb.Message{

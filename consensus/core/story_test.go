@@ -271,7 +271,7 @@ func (cl *cluster) send(a *host, e Send) {
 			if cl.slowBulk && e.Class == peer.Bulk {
 				to = &b.bulkQueue
 			}
-			*to = append(*to, Received{From: a.uuid, Messages: cl.transmit(e.Messages)})
+			*to = append(*to, Received{From: a.uuid, Role: peer.Member, Messages: cl.transmit(e.Messages)})
 		}
 	}
 }
@@ -294,7 +294,7 @@ func (cl *cluster) toArb(a *host, msgs []peer.Message) {
 			case arbitrator.Write:
 				after = append(after, arbitrator.Synced{Seq: e.Seq})
 			case arbitrator.Send:
-				if answer := (Received{From: arbUUID, Messages: cl.transmit(e.Messages)}); cl.arbitratorDelay > 0 {
+				if answer := (Received{From: arbUUID, Role: peer.Arbitrator, Messages: cl.transmit(e.Messages)}); cl.arbitratorDelay > 0 {
 					a.delayed = append(a.delayed, delayedEvent{cl.now + cl.arbitratorDelay, answer})
 				} else {
 					a.inbox = append(a.inbox, answer)

@@ -174,6 +174,12 @@ func (tr *tracer) inject(to, event, fields string) {
 	if err := literal.Parse(fields, value.Interface()); err != nil {
 		tr.t.Fatal(err)
 	}
+	if r, ok := value.Interface().(*Received); ok {
+		r.Role = peer.Member
+		if r.From == arbUUID {
+			r.Role = peer.Arbitrator
+		}
+	}
 	for _, name := range tr.names() {
 		if a := tr.host(name); to == "all" || to == name {
 			a.inbox = append(a.inbox, value.Elem().Interface().(Event))

@@ -215,7 +215,9 @@ func (h *host) performEffect(e core.Effect) {
 	case core.ArbitratorChange:
 		h.arbitratorChanged(e)
 	case core.WritesLost:
-		h.cluster.fail("R58", "%s reports a loss of committed entries in group %d", h.name, e.Group)
+		if !h.cluster.witnessLies { // a liar can raise false alarms (R59)
+			h.cluster.fail("R58", "%s reports a loss of committed entries in group %d", h.name, e.Group)
+		}
 	case core.Report:
 		h.cluster.tracef("%s group %d: %s %v", h.name, e.Group, e.Message, e.Args)
 	}
@@ -321,7 +323,7 @@ func (cl *cluster) deliver(from, to *box, target id.UUID, messages []peer.Messag
 			return
 		}
 		h.recordGeneration(from, messages)
-		h.post(core.Received{From: from.uuid, Messages: messages})
+		h.post(core.Received{From: from.uuid, Role: from.role(), Messages: messages})
 	}
 }
 
