@@ -210,7 +210,7 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 		case f.Code == errcode.Denied:
 			f.Status = http.StatusForbidden
 		}
-		writeFailure(w, f)
+		writeFailure(w, r, f)
 	})
 }
 

@@ -96,7 +96,7 @@ func RegisterLogin(server *Server, auth *Authenticator) {
 				f.Status = http.StatusUnauthorized
 				SetChallenge(w)
 			}
-			writeFailure(w, f)
+			writeFailure(w, r, f)
 			return
 		}
 		w.Header().Set("Cache-Control", "no-store")

@@ -36,26 +36,26 @@ func RegisterLeases(
 	server.Handle(LeasePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s, err := auth.Authenticate(r)
 		if IsPostponed(err) {
-			writeUnavailable(w, err)
+			writeUnavailable(w, r, err)
 			return
 		} else if err != nil {
-			writeFailure(w, Failure{Code: client.CodeAuthFailure, Text: err.Error(), Status: http.StatusUnauthorized})
+			writeFailure(w, r, Failure{Code: client.CodeAuthFailure, Text: err.Error(), Status: http.StatusUnauthorized})
 			return
 		}
 		request, err := readLeaseRequest(r.Body, s.User)
 		if err != nil {
-			writeFailure(w, Failure{Code: errcode.Invalid, Text: err.Error(), Status: http.StatusBadRequest})
+			writeFailure(w, r, Failure{Code: errcode.Invalid, Text: err.Error(), Status: http.StatusBadRequest})
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), 2*request.Holder.Duration)
 		defer cancel()
 		if err := rights.Allow(ctx, s, access.RequestName("lease "+request.Name), leasePermission(request.Name)); err != nil {
-			writeFailure(w, Failure{Code: errcode.Denied, Text: err.Error(), Status: http.StatusForbidden})
+			writeFailure(w, r, Failure{Code: errcode.Denied, Text: err.Error(), Status: http.StatusForbidden})
 			return
 		}
 		reply, err := send(ctx, request)
 		if err != nil {
-			writeUnavailable(w, err)
+			writeUnavailable(w, r, err)
 			return
 		}
 		if reply.Acquired {

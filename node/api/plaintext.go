@@ -59,7 +59,7 @@ func (s *Server) refusePlainRequest(w http.ResponseWriter, r *http.Request, c *c
 	switch {
 	case s.lostAdmission(c):
 		w.Header().Set("Connection", "close")
-		writeUnavailable(w, &plainHTTPError{request: r})
+		writeUnavailable(w, r, &plainHTTPError{request: r})
 	case c.plain.Load() && isPage(r.URL.Path):
 		// A browser tries http:// first, and its user would then send root's password without noticing.
 		http.Error(w, "the console requires TLS, also in plainClients: change the URL to https://", http.StatusForbidden)
@@ -181,9 +181,10 @@ func (c *sniffingConn) refusePlainHTTP() error {
 	drainUnread(r)
 	response := http.Response{
 		StatusCode: http.StatusServiceUnavailable, ProtoMajor: 1, ProtoMinor: 1, Close: true,
-		Header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}, "Retry-After": {"1"}},
+		Header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}},
 		Body:   io.NopCloser(strings.NewReader(plainHTTPText)), ContentLength: int64(len(plainHTTPText)),
 	}
+	setRetryAfter(response.Header, r)
 	return errors.Join(&plainHTTPError{r, writes}, response.Write(c.Conn))
 }
 

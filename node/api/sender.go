@@ -302,13 +302,24 @@ func prefersLenient(h http.Header) bool {
 	return strings.EqualFold(handling, "lenient")
 }
 
-// WriteSenderHeader sends a status with the headers that belong to it.
-func WriteSenderHeader(w http.ResponseWriter, status int) {
+// WriteSenderHeader answers r with a status and the headers that belong to it.
+func WriteSenderHeader(w http.ResponseWriter, r *http.Request, status int) {
 	switch status {
 	case http.StatusUnauthorized:
 		SetChallenge(w)
 	case http.StatusServiceUnavailable:
-		w.Header().Set("Retry-After", "1")
+		setRetryAfter(w.Header(), r)
 	}
 	w.WriteHeader(status)
+}
+
+// setRetryAfter adds the header Retry-After to a response with status 503, unless r is a write of line protocol.
+//
+// InfluxData's JavaScript client reads the header as milliseconds, so it would spend its five retries at once and drop
+// the batch. Without the header, each of InfluxData's clients uses its own backoff, which outlasts a failover.
+func setRetryAfter(h http.Header, r *http.Request) {
+	endpoint := strings.TrimPrefix(r.URL.Path, "/influxdb/v1")
+	if endpoint != "/write" && endpoint != "/api/v2/write" {
+		h.Set("Retry-After", "1")
+	}
 }

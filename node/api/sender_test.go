@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -66,7 +67,7 @@ func TestStatusOfBodies(t *testing.T) {
 			}
 			s.Handle("/write", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if body, err := s.ReadBodyUpTo(r, "u", 100); err != nil {
-					WriteSenderHeader(w, SenderStatus(err))
+					WriteSenderHeader(w, r, SenderStatus(err))
 				} else if bytes.Equal(body.Bytes(), []byte("samples")) {
 					body.Release()
 					w.WriteHeader(http.StatusNoContent)
@@ -76,6 +77,32 @@ func TestStatusOfBodies(t *testing.T) {
 			r.Header.Set("Content-Encoding", c.encoding)
 			if s.ServeHTTP(w, r); w.Code != c.want || s.portBodies.Used() > 0 {
 				t.Errorf("%+v, starting %v: got %d, and %v bytes are still reserved", c, starting, w.Code, s.portBodies.Used())
+			}
+		}
+	}
+}
+
+// The server refuses these requests before they reach a handler.
+func TestOnlyLineProtocolLacksRetryAfter(t *testing.T) {
+	refuse := errors.New("not now")
+	starting, rebuilding := newTestServer(t, nil), newTestServer(t, nil)
+	starting.SetReady(func(context.Context) error { return refuse })
+	rebuilding.SetSocketOnly(func() error { return refuse })
+	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
+	certificates, err := OpenCertificates(cert, key, "", noTimes, discardLog)
+	vtest.Must(t, err)
+
+	addresses := map[string]string{"starting": run(t, starting), "rebuilding": run(t, rebuilding), "plain HTTP": serveTLS(t, certificates)}
+	for reason, address := range addresses {
+		for path, want := range map[string]string{
+			"/write?db=d": "", "/api/v2/write?bucket=d": "", "/influxdb/v1/write?db=d": "", "/influxdb/v1/api/v2/write": "",
+			"/rest/sql": "1", "/prometheus/v1/remote_write/write": "1",
+		} {
+			response, err := http.Post("http://"+address+path, "text/plain", strings.NewReader("m v=1"))
+			vtest.Must(t, err)
+			response.Body.Close()
+			if got := response.Header.Get("Retry-After"); response.StatusCode != http.StatusServiceUnavailable || got != want {
+				t.Errorf("%s, %s: got %s with Retry-After %q, want 503 with %q", reason, path, response.Status, got, want)
 			}
 		}
 	}

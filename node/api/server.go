@@ -241,7 +241,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	if s.socketOnly != nil && !overSocket(r.Context()) {
 		if err := s.socketOnly(); err != nil {
-			writeUnavailable(w, err)
+			writeUnavailable(w, r, err)
 			return
 		}
 	}
@@ -250,7 +250,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// profiles never wait: they are needed to examine a host that is not ready.
 	if isHealthCheck(r) {
 		if err := s.Available(); err != nil {
-			writeUnavailable(w, err)
+			writeUnavailable(w, r, err)
 			return
 		}
 	} else if s.ready != nil && r.URL.Path != "/metrics" && !strings.HasPrefix(r.URL.Path, profilesPath) {
@@ -369,7 +369,7 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 		err = cmp.Or(s.ready(r.Context()), r.Context().Err())
 	}
 	if err != nil {
-		writeUnavailable(w, err)
+		writeUnavailable(w, r, err)
 	}
 	return body, err == nil
 }
@@ -388,18 +388,18 @@ func (s *Server) bufferBody(r *http.Request) *Body {
 }
 
 // writeUnavailable sends status 503 with the reason, and its SQL code if it has one.
-func writeUnavailable(w http.ResponseWriter, reason error) {
+func writeUnavailable(w http.ResponseWriter, r *http.Request, reason error) {
 	f := Failure{Code: errcode.OutOfService, Text: reason.Error(), Status: http.StatusServiceUnavailable}
 	if own, ok := errors.AsType[codedError](reason); ok {
 		f.Code = own.SQLCode()
 	}
-	writeFailure(w, f)
+	writeFailure(w, r, f)
 }
 
 // writeFailure sends f as a JSON error response.
-func writeFailure(w http.ResponseWriter, f Failure) {
+func writeFailure(w http.ResponseWriter, r *http.Request, f Failure) {
 	if f.Status == http.StatusServiceUnavailable {
-		w.Header().Set("Retry-After", "1")
+		setRetryAfter(w.Header(), r)
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(f.Status)

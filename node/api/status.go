@@ -161,7 +161,7 @@ func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, che
 
 			result, err := check(r, user)
 			if err != nil {
-				writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
+				writeFailure(w, r, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
 				return
 			}
 			w.Header().Set("Cache-Control", "no-store")

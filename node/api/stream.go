@@ -59,7 +59,7 @@ func (s *Server) StreamHandler(serve func(http.ResponseWriter, *http.Request, *S
 			time.AfterFunc(streamGrace, cancel)
 		})
 		if !s.addStream(st) {
-			writeUnavailable(w, s.Available())
+			writeUnavailable(w, r, s.Available())
 			return
 		}
 		defer s.removeStream(st)

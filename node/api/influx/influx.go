@@ -53,14 +53,14 @@ func Register(server *api.Server, senders *api.Senders, writer *schemaless.Write
 // ping and health need no account. The server answers them itself, with 503, while the host cannot serve.
 func ping(w http.ResponseWriter, r *http.Request) {
 	if verbose := r.URL.Query().Get("verbose"); verbose == "" || verbose == "0" || verbose == "false" {
-		respond(w, nil, nil)
+		respond(w, r, nil, nil)
 		return
 	}
-	respond(w, map[string]string{"version": version}, nil)
+	respond(w, r, map[string]string{"version": version}, nil)
 }
 
-func health(w http.ResponseWriter, _ *http.Request) {
-	respond(w, map[string]any{
+func health(w http.ResponseWriter, r *http.Request) {
+	respond(w, r, map[string]any{
 		"name":    "influxdb",
 		"status":  "pass",
 		"message": "ready for writes",
@@ -87,7 +87,7 @@ var errorCodes = map[int]string{
 }
 
 // respond sends result as JSON, or 204 if it is nil. An error has the members of both InfluxDB 1 and 2.
-func respond(w http.ResponseWriter, result any, err error) {
+func respond(w http.ResponseWriter, r *http.Request, result any, err error) {
 	w.Header().Set("X-Influxdb-Version", version)
 	status := http.StatusOK
 	if err != nil {
@@ -98,7 +98,7 @@ func respond(w http.ResponseWriter, result any, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	api.WriteSenderHeader(w, status)
+	api.WriteSenderHeader(w, r, status)
 	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
 }
 
@@ -117,13 +117,13 @@ func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	})
-	respond(w, nil, api.ApplyPreference(w, r, err))
+	respond(w, r, nil, api.ApplyPreference(w, r, err))
 }
 
 func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
 	database, policy, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
 	err := h.senders.ServeWrite(r, database, statusOf, func(s access.Session, body []byte) error { return h.write(r, s, policy, body) })
-	respond(w, nil, api.ApplyPreference(w, r, err))
+	respond(w, r, nil, api.ApplyPreference(w, r, err))
 }
 
 func (h *handler) write(r *http.Request, s access.Session, policy string, body []byte) error {

@@ -49,7 +49,7 @@ func (h *handler) query(w http.ResponseWriter, r *http.Request) {
 		return h.read(w, reading, s, form)
 	})
 	if err != nil {
-		respond(w, nil, err)
+		respond(w, r, nil, err)
 	}
 }
 
@@ -91,7 +91,7 @@ func (h *handler) create(w http.ResponseWriter, r *http.Request, s access.Sessio
 	if err := h.writer.CreateDatabase(r.Context(), s, name); err != nil {
 		return err
 	}
-	respond(w, json.RawMessage(`{"results":[{"statement_id":0}]}`), nil)
+	respond(w, r, json.RawMessage(`{"results":[{"statement_id":0}]}`), nil)
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"reflect"
 	"strings"
@@ -79,7 +80,7 @@ func TestKindsOfErrors(t *testing.T) {
 		&outcome.NoMasterError{Group: 2}: "503 unavailable", &outcome.CodedError{Code: errcode.Busy}: "503 unavailable",
 	} {
 		w := httptest.NewRecorder()
-		writeError(w, err)
+		writeError(w, httptest.NewRequest(http.MethodGet, "/prometheus/", nil), err)
 		var body struct{ ErrorType string }
 		if json.Unmarshal(w.Body.Bytes(), &body) != nil || fmt.Sprint(w.Code, " ", body.ErrorType) != want {
 			t.Errorf("%v: got %d %s, want %s", err, w.Code, w.Body, want)

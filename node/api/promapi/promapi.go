@@ -49,7 +49,7 @@ func Register(server *api.Server, auth *api.Authenticator, engine *query.Engine)
 	server.Handle("/prometheus/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if err := h.serve(w, r); err != nil {
-			writeError(w, err)
+			writeError(w, r, err)
 		}
 	}))
 }

@@ -25,7 +25,7 @@ import (
 // maxErrorBytes bounds an error message, which may quote labels or the query.
 const maxErrorBytes = 2048
 
-func writeError(w http.ResponseWriter, err error) {
+func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	status, kind := api.SenderStatus(err), "bad_data"
 	code, text := outcome.Describe(err)
 	switch {
@@ -41,7 +41,7 @@ func writeError(w http.ResponseWriter, err error) {
 	default:
 		status, kind = http.StatusUnprocessableEntity, "execution"
 	}
-	api.WriteSenderHeader(w, status)
+	api.WriteSenderHeader(w, r, status)
 	body := map[string]string{"status": "error", "errorType": kind, "error": sql.Truncate(text, maxErrorBytes)}
 	_ = json.NewEncoder(w).Encode(body) // the client has disconnected
 }

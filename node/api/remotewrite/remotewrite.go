@@ -47,7 +47,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	api.WriteSenderHeader(w, statusOf(err))
+	api.WriteSenderHeader(w, r, statusOf(err))
 	fmt.Fprintln(w, err)
 }
 

@@ -16,7 +16,7 @@ import (
 
 const (
 	seriesPerGateway = 250
-	retryPause       = time.Second     // after both hosts have failed; it is the Retry-After of a refusal
+	retryPause       = time.Second     // after both hosts have failed
 	deliveryTimeout  = 5 * time.Minute // a batch that takes longer fails the benchmark
 )
 
