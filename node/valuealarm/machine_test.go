@@ -121,6 +121,34 @@ func TestGroupByAge(t *testing.T) {
 	expect.Equal(t, fmt.Sprint(sizes), "[2 11 11 8]")
 }
 
+// In each pass, 200 meters send their total of the day again. That is more than a pass can replay.
+func TestResentRowsStarveNoBacklog(t *testing.T) {
+	const midnight, evening = int64(9 * time.Hour), int64(2 * time.Hour)
+	const meters, groupsPerPass, backlogPass = 200, 3, 5
+	all := debts{}
+
+	for pass := range backlogPass + 6 { // the meters make 12 groups, so their turn takes four passes
+		now := int64(24*time.Hour + time.Duration(pass)*minRest)
+		for meter := range meters {
+			all.add(fmt.Sprint(meter), midnight, now)
+		}
+		if pass == backlogPass {
+			all.add("backlog", evening, now)
+		}
+
+		starts := map[string]int64{}
+		for child, d := range all {
+			starts[child] = d.from
+		}
+		for _, group := range all.inTurn(starts, now)[:groupsPerPass] {
+			for _, child := range group.names {
+				delete(all, child)
+			}
+		}
+	}
+	expect.Equal(t, all["backlog"] == nil, true, "the backlog has been replayed")
+}
+
 func TestPartsOfBacklogMakeOneMessage(t *testing.T) {
 	part := func(queued time.Duration, state phase) waiting {
 		w := waiting{queued: int64(queued), urgent: true}
