@@ -76,11 +76,11 @@ func (r *replay) trackOf(child string, u *rule) *track {
 
 // rewind resets a track to its settled position.
 func (r *replay) rewind(t *track, u *rule) {
+	if t.settled.phase == raised { // lookBack skips most raised series, so the FOR may have begun before held
+		t.settled.held = 0
+	}
 	t.machine = newMachine(&u.timing, t.settled, r.from-1)
 	t.rule, t.heldThen = u, t.held
-	if t.phase == raised { // lookBack skips a raised series, so its FOR may have begun before held
-		t.heldThen = 0
-	}
 	t.isOut, t.recorded, t.resumeAt = false, nil, 0
 	r.reader.memory.Charge(trackBytes)
 }
@@ -159,7 +159,7 @@ func (r *replay) lookBack(ctx context.Context, u *rule, b *batch) error {
 	for _, row := range u.when.Matches(b.Batch, r.matches) {
 		name, at := b.series[row].name, b.times[row]
 		t := r.tracks[name][u.Name]
-		if t.phase != raised && t.held == at && t.heldThen != at && u.delay > 0 && u.due(at) >= u.oldest {
+		if t.needsHeld() && t.held == at && t.heldThen != at && u.delay > 0 && u.due(at) >= u.oldest {
 			starts[name] = at - u.delay
 		}
 	}
@@ -172,7 +172,8 @@ func (r *replay) lookBack(ctx context.Context, u *rule, b *batch) error {
 			when := u.when.Eval(older.Batch)
 			for row, s := range older.series {
 				t, at := r.tracks[s.name][u.Name], older.times[row]
-				isCurrent := at > t.since || at == t.last.at // FOR starts again after CLEAR ALARM
+				mayBeRetired := t.phase != raised && t.phase != gone
+				isCurrent := !mayBeRetired || at > t.since || at == t.last.at // FOR starts again after CLEAR ALARM
 				if isCurrent && at < r.from {
 					t.hold(at, truthAt(when, row))
 				}
