@@ -110,6 +110,8 @@ type Host struct {
 	Status func(context.Context) (*client.Status, error)
 	// SiteLinks measures the connections to other sites. It is called only if Status has several sites.
 	SiteLinks func(context.Context) ([]client.SiteLink, error)
+	// AlarmRules returns the result of SHOW ALARM RULES. It is called only if the cluster is fully available.
+	AlarmRules func(context.Context) (*client.Rows, error)
 }
 
 // Examine runs all checks of a data host.
@@ -121,7 +123,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else if s, err := h.Status(ctx); err != nil {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
-		service = append(clusterFindings(s), checklistFindings(s.Checklist)...)
+		service = slices.Concat(clusterFindings(s), h.checkAlarmRules(ctx, s), checklistFindings(s.Checklist))
 		if len(s.Sites) > 1 {
 			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)
 		}
@@ -167,6 +169,30 @@ func clusterFindings(s *client.Status) (list []Finding) {
 	}
 	if len(list) == 0 {
 		list = append(list, okFinding("cluster", "fully available, no alarms"))
+	}
+	return list
+}
+
+// checkAlarmRules warns of the alarms on values whose series have rows from the future. An alarm that is partial only
+// because a series lacks a field gets no warning, because a table may well hold different kinds of devices.
+func (h Host) checkAlarmRules(ctx context.Context, s *client.Status) (list []Finding) {
+	if s.Service != "full" { // the statement would wait for a master
+		return nil
+	}
+	rules, err := h.AlarmRules(ctx)
+	if err != nil {
+		return []Finding{warning("values", "run SHOW ALARM RULES", "cannot list the alarms on values: %v", err)}
+	}
+
+	future := rules.Index("future_series")
+	if future < 0 { // the running host is older than this program
+		return nil
+	}
+	for row := range rules.Data {
+		if count, _ := rules.Int(row, future); count > 0 {
+			cell := func(column string) string { return rules.Text(row, rules.Index(column)) }
+			list = append(list, warning("values", "", "alarm %s is %s: %s", cell("alarm"), cell("status"), cell("error")))
+		}
 	}
 	return list
 }

@@ -218,18 +218,6 @@ func truthAt(results *sql.Values, row int) truth {
 	return holds
 }
 
-// isPartial reports whether a series has values in some fields of u, but not in all. One that has none is another kind
-// of device, and its first value would count.
-func (u *rule) isPartial(s *series) bool {
-	missing := 0
-	for _, i := range u.fields {
-		if s.values[i].IsNull() {
-			missing++
-		}
-	}
-	return missing > 0 && missing < len(u.fields)
-}
-
 // reading describes the cause of an event, such as "running=true, flow=0.2".
 func (u *rule) reading(cause sample) string {
 	if cause.at == 0 {

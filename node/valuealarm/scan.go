@@ -123,7 +123,7 @@ func (r *reader) scan(ctx context.Context, filter string, from, to int64, visit 
 
 	b.settled = false
 	inRange := r.timeCondition(">=", from) + " AND " + r.timeCondition("<=", to)
-	err = r.eachRow(ctx, all, "%s", where(filter, inRange), func(s *series) error { return b.add(s, visit) })
+	err = r.eachRow(ctx, among(all), "%s", where(filter, inRange), func(s *series) error { return b.add(s, visit) })
 	if err != nil {
 		return nil, err
 	}
@@ -174,13 +174,7 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[
 	all := map[string]*series{}
 	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.name, where(filter))
 	err := r.query(ctx, statement, func(row []sql.Value) {
-		s := &series{name: row[0].Text, tags: slices.Clone(row), values: alloc.Make[sql.Value](r.memory, len(r.inputs))}
-		s.valueTimes = alloc.Make[int64](r.memory, len(r.timed))
-		for i, in := range r.inputs {
-			if in.tag != noTag {
-				s.values[i] = row[in.tag]
-			}
-		}
+		s := r.newSeries(slices.Clone(row))
 		for _, v := range row {
 			r.memory.Charge(alloc.Size[sql.Value](1) + int64(len(v.Text)))
 		}
@@ -191,10 +185,28 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[
 	}
 
 	before := where(filter, r.timeCondition("<", t))
-	if err := r.eachRow(ctx, all, "LAST(%s)", before, func(*series) error { return nil }); err != nil {
+	if err := r.eachRow(ctx, among(all), "LAST(%s)", before, func(*series) error { return nil }); err != nil {
 		return nil, err
 	}
 	return all, r.readValueTimes(ctx, all, before)
+}
+
+// newSeries returns a series without rows. tags are as in reader.tags.
+func (r *reader) newSeries(tags []sql.Value) *series {
+	s := &series{name: tags[0].Text, tags: tags}
+	s.values = alloc.Make[sql.Value](r.memory, len(r.inputs))
+	s.valueTimes = alloc.Make[int64](r.memory, len(r.timed))
+	for i, in := range r.inputs {
+		if in.tag != noTag {
+			s.values[i] = tags[in.tag]
+		}
+	}
+	return s
+}
+
+// among returns a function for eachRow that finds a series in all.
+func among(all map[string]*series) func(child string) *series {
+	return func(child string) *series { return all[child] }
 }
 
 // readValueTimes corrects series.valueTimes after a query for the last values, which gives only the time of the last row.
@@ -215,8 +227,8 @@ func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, whe
 }
 
 // eachRow selects the time and the fields of each series, each in the given format. It applies each row to its
-// series, and then calls visit. A series that is not in all is new, and is left to the next pass.
-func (r *reader) eachRow(ctx context.Context, all map[string]*series, format, where string, visit func(*series) error) error {
+// series, and then calls visit. A series for which find returns nil is new, and is left to the next pass.
+func (r *reader) eachRow(ctx context.Context, find func(child string) *series, format, where string, visit func(*series) error) error {
 	items := []string{"tbname", fmt.Sprintf(format, quoteName(r.schema.Columns[0].Name))}
 	var fields []int
 	for i, in := range r.inputs {
@@ -232,10 +244,13 @@ func (r *reader) eachRow(ctx context.Context, all map[string]*series, format, wh
 	return r.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
 		names, times, values := &page.Columns[0], &page.Columns[1], page.Columns[2:]
 		for row := range page.Rows {
-			if s == nil || s.name != string(names.Bytes(row)) {
-				s = all[string(names.Bytes(row))]
+			if times.Nulls.Get(row) {
+				continue
 			}
-			if s == nil || times.Nulls.Get(row) {
+			if s == nil || s.name != string(names.Bytes(row)) {
+				s = find(string(names.Bytes(row)))
+			}
+			if s == nil {
 				continue
 			}
 

@@ -68,14 +68,14 @@ type Service struct {
 	uptimes  *uptimeQueue
 
 	mu         sync.Mutex
-	failures   map[string]string // why each alarm's last pass has failed, or ""; only for those that this host evaluates
-	partial    map[string]int    // the result of countPartial for those alarms
-	lastQueued int64             // see uniqueNow
+	failures   map[string]string     // why each alarm's last pass has failed, or ""; only for those that this host evaluates
+	spots      map[string]blindSpots // of those alarms
+	lastQueued int64                 // see uniqueNow
 }
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
 func New(c Config) *Service {
-	s := &Service{Config: c, uptimes: newUptimeQueue(), failures: map[string]string{}, partial: map[string]int{}}
+	s := &Service{Config: c, uptimes: newUptimeQueue(), failures: map[string]string{}, spots: map[string]blindSpots{}}
 	query.Handle(c.Engine, &sql.CreateAlarm{}, s.runCreate)
 	query.Handle(c.Engine, &sql.DropAlarm{}, s.runDrop)
 	query.Handle(c.Engine, &sql.ClearAlarm{}, s.runClear)
@@ -144,7 +144,7 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 }
 
 // report records the outcome of a pass for one alarm.
-func (s *Service) report(a meta.Alarm, partial int, err error) {
+func (s *Service) report(a meta.Alarm, spots blindSpots, err error) {
 	var reason string
 	if err != nil {
 		reason = sql.Truncate(err.Error(), textBytes)
@@ -152,7 +152,7 @@ func (s *Service) report(a meta.Alarm, partial int, err error) {
 
 	s.mu.Lock()
 	previous := s.failures[a.Name]
-	s.failures[a.Name], s.partial[a.Name] = reason, partial
+	s.failures[a.Name], s.spots[a.Name] = reason, spots
 	s.mu.Unlock()
 
 	if reason != "" && previous == "" {
@@ -166,7 +166,7 @@ func (s *Service) forget(alarms []meta.Alarm) {
 	defer s.mu.Unlock()
 	for _, a := range alarms {
 		delete(s.failures, a.Name)
-		delete(s.partial, a.Name)
+		delete(s.spots, a.Name)
 	}
 }
 
@@ -174,6 +174,21 @@ func (s *Service) currentFailures() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.failures)
+}
+
+func (s *Service) currentSpots() map[string]blindSpots {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.spots)
+}
+
+// partialCounts returns blindSpots.Series of each alarm.
+func (s *Service) partialCounts() map[string]int {
+	counts := map[string]int{}
+	for name, spots := range s.currentSpots() {
+		counts[name] = spots.Series
+	}
+	return counts
 }
 
 // Findings returns the alarms that this host fails to evaluate (A5). It omits their errors, which may quote tables that
@@ -194,31 +209,32 @@ func (s *Service) Findings() (found []alarm.Finding) {
 	return found
 }
 
-// These methods return the fields of the Service that evaluates. methodPartial needs level 6.
+// These methods return the state of the Service that evaluates, by alarm. methodPartial needs level 6. Release 0.6.0
+// lacks methodSpots, although it has that level.
 const (
-	methodFailures rpc.JSON[rpc.None, map[string]string] = "valuealarm.failures"
-	methodPartial  rpc.JSON[rpc.None, map[string]int]    = "valuealarm.partial"
+	methodFailures rpc.JSON[rpc.None, map[string]string]     = "valuealarm.failures"
+	methodPartial  rpc.JSON[rpc.None, map[string]int]        = "valuealarm.partial"
+	methodSpots    rpc.JSON[rpc.None, map[string]blindSpots] = "valuealarm.spots"
 )
 
 // Handlers returns the handlers for the calls of other hosts, by method name.
 func (s *Service) Handlers() rpc.Handlers {
 	handlers := rpc.Handlers{}
-	handlers.Add(methodFailures.Serve(func(context.Context, id.Group, rpc.None) (map[string]string, error) {
-		if !s.Leads() {
-			return nil, &consensus.NotLeaderError{Group: id.Mnode}
-		}
-		return s.currentFailures(), nil
-	}))
-	handlers.Add(methodPartial.Serve(func(context.Context, id.Group, rpc.None) (map[string]int, error) {
-		if !s.Leads() {
-			return nil, &consensus.NotLeaderError{Group: id.Mnode}
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return maps.Clone(s.partial), nil
-	}))
+	handlers.Add(methodFailures.Serve(onLeader(s, s.currentFailures)))
+	handlers.Add(methodPartial.Serve(onLeader(s, s.partialCounts)))
+	handlers.Add(methodSpots.Serve(onLeader(s, s.currentSpots)))
 	handlers.Add(methodLate.Serve(s.serveLate))
 	return handlers
+}
+
+// onLeader returns a handler that responds with the result of read, if this host evaluates the alarms.
+func onLeader[T any](s *Service, read func() T) func(context.Context, id.Group, rpc.None) (T, error) {
+	return func(context.Context, id.Group, rpc.None) (result T, _ error) {
+		if !s.Leads() {
+			return result, &consensus.NotLeaderError{Group: id.Mnode}
+		}
+		return read(), nil
+	}
 }
 
 // ending returns p, a phase that ends an alarm. Before level 6, alerts know only the end normal.

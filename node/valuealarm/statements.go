@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -57,7 +58,7 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 	if exists {
 		a.Created = old.Created
 	}
-	ended, err := s.check(ctx, a, q)
+	ended, warnings, err := s.check(ctx, a, q)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +75,10 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 	}
 
 	if len(s.Targets()) == 0 {
-		ended = withWarning(ended, "no target gets the alerts of this alarm: see tnode help data/alarms")
+		warnings = append(warnings, "no target gets the alerts of this alarm: see tnode help data/alarms")
+	}
+	if len(warnings) > 0 {
+		ended = withWarning(ended, strings.Join(warnings, "; "))
 	}
 	if ended.Rows == 0 {
 		return &query.Result{}, nil
@@ -86,12 +90,12 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 // result has only that column.
 func withWarning(list *route.Part, warning string) *route.Part {
 	if list.Rows == 0 {
-		list = route.NewPart(varchar("warning", textBytes))
+		list = route.NewPart(varchar("warning", reasonBytes))
 		list.AddRow(text(warning))
 		return list
 	}
 
-	result := route.NewPart(append(route.Declarations(list.Columns), varchar("warning", textBytes))...)
+	result := route.NewPart(append(route.Declarations(list.Columns), varchar("warning", reasonBytes))...)
 	for _, row := range list.AllRows() {
 		result.AddRow(append(slices.Clone(row), text(warning))...)
 		warning = ""
@@ -119,19 +123,19 @@ func (s *Service) definition(caller access.Session, q sql.CreateAlarm) (meta.Ala
 	return a, nil
 }
 
-// check returns an error unless a can be evaluated, and otherwise the series that have ended. written is the
-// statement as the client has sent it.
-func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAlarm) (*route.Part, error) {
+// check returns an error unless a can be evaluated. Otherwise it returns the series that have ended, and a warning if
+// series have rows from the future. written is the statement as the client has sent it.
+func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAlarm) (ended *route.Part, warnings []string, _ error) {
 	t, err := s.openTable(ctx, a.Table)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if err := plan.CheckQuotes(&sql.Select{Where: written.When, Having: written.Until}, &plan.Table{Schema: t.schema}); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
-	ended := route.NewPart(varchar("ignored_series", textBytes), timeColumn("last_row"))
-	return ended, s.withReader(ctx, t, func(r *reader) error {
+	ended = route.NewPart(varchar("ignored_series", textBytes), timeColumn("last_row"))
+	err = s.withReader(ctx, t, func(r *reader) error {
 		u, err := r.compile(a)
 		if err != nil {
 			return err
@@ -141,6 +145,9 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 		}
 
 		all, err := r.seriesBefore(ctx, "", s.now()+int64(time.Millisecond))
+		if err != nil {
+			return err
+		}
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			last := all[name].last
 			isWatched := u.timed < 0 || all[name].valueTimes[u.timed] != 0
@@ -148,8 +155,17 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 				ended.AddRow(clipped(r.label(all[name]), textBytes), listedTime(last))
 			}
 		}
-		return err
+
+		future, err := r.futureValues(ctx, all)
+		if err != nil {
+			return err
+		}
+		if ahead := r.tally(map[string]*rule{a.Name: u}, future, (*rule).readsAny)[a.Name]; ahead.count > 0 {
+			warnings = append(warnings, r.describeBlindSpots(ahead, tally{}).Reason)
+		}
+		return nil
 	})
+	return ended, warnings, err
 }
 
 // runDrop removes an alarm, and ends its periods in the history.
@@ -311,16 +327,16 @@ func (s *Service) readable(ctx context.Context, caller access.Session) (map[stri
 
 // showRules lists the alarms of the tables that the caller may read.
 func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*query.Result, error) {
-	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("status", 16), varchar("error", textBytes),
+	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("status", 16), varchar("error", reasonBytes),
 		varchar("sql", sql.MaxAlarmBytes), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
 		varchar("limits", 2*sql.MaxAlarmBytes), timeColumn("create_time"),
-		sql.Column{Name: "partial_series", Type: sql.TypeBigInt, Length: sql.TypeBigInt.Width()}, varchar("limit_terms", maxTermsBytes))
+		countColumn("partial_series"), varchar("limit_terms", maxTermsBytes), countColumn("future_series"))
 	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
 		alarms, err := s.readable(ctx, c.Session)
 		if err != nil || len(alarms) == 0 {
 			return list, err
 		}
-		failures, partial := s.leaderStates(ctx)
+		failures, spots := s.leaderStates(ctx)
 
 		for _, name := range slices.Sorted(maps.Keys(alarms)) {
 			a := alarms[name]
@@ -333,32 +349,56 @@ func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*qu
 			status := "waiting"
 			if failure, evaluated := failures[name]; failure != "" {
 				status = "failing"
-			} else if partial[name] > 0 {
+			} else if spots[name].Series > 0 {
 				status = "partial"
 			} else if evaluated {
 				status = "ready"
 			}
-			list.AddRow(text(name), text(status), text(failures[name]), text(string(a.Text)),
+			list.AddRow(text(name), text(status), text(cmp.Or(failures[name], spots[name].Reason)), text(string(a.Text)),
 				text(a.Table.Database), text(a.Table.Name), text(limits), listedTime(a.Created.UnixNano()),
-				bigint(int64(partial[name])), text(terms))
+				bigint(int64(spots[name].Series)), text(terms), bigint(int64(spots[name].Future)))
 		}
 		return list, nil
 	})
 }
 
-// leaderStates returns Service.failures and Service.partial of the host that evaluates, or nil if it does not respond promptly.
-func (s *Service) leaderStates(ctx context.Context) (failures map[string]string, partial map[string]int) {
+// leaderStates returns Service.failures and Service.spots of the host that evaluates, or nil if it does not respond promptly.
+func (s *Service) leaderStates(ctx context.Context) (failures map[string]string, spots map[string]blindSpots) {
 	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
 	failures, err := methodFailures.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
 	if err == nil && s.Host.View().Level.Has(level.Sixth) {
-		partial, err = methodPartial.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
+		spots, err = s.leaderSpots(ctx)
 	}
 	if err != nil {
 		s.Log.Debug("asking the master about alarms on values failed", "err", err) // the list then shows every alarm as waiting
 		return nil, nil
 	}
-	return failures, partial
+	return failures, spots
+}
+
+// leaderSpots returns Service.spots of the host that evaluates. If that host runs release 0.6.0, it gives only their numbers.
+func (s *Service) leaderSpots(ctx context.Context) (map[string]blindSpots, error) {
+	counts, err := methodPartial.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
+	if err != nil {
+		return nil, err
+	}
+	counted := map[string]blindSpots{}
+	for name, n := range counts {
+		if n > 0 {
+			counted[name] = blindSpots{Series: n, Reason: fmt.Sprintf("it may miss a fault in %d series%s", n, seePartialRules)}
+		}
+	}
+	if len(counted) == 0 {
+		return nil, nil
+	}
+
+	spots, err := methodSpots.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
+	if err != nil {
+		s.Log.Debug("asking the master why alarms on values are partial failed", "err", err)
+		return counted, nil
+	}
+	return spots, nil
 }
 
 // showActive lists the raised series that the caller may read, the newest first.
@@ -415,6 +455,10 @@ func (s *Service) limitedAccount(caller access.Session) string {
 		return ""
 	}
 	return caller.User
+}
+
+func countColumn(name string) sql.Column {
+	return sql.Column{Name: name, Type: sql.TypeBigInt, Length: sql.TypeBigInt.Width()}
 }
 
 func timeColumn(name string) sql.Column {

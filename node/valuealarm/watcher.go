@@ -80,7 +80,7 @@ func (w *watcher) run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			w.tracks = nil // a write may or may not have happened
 			for _, a := range w.alarms {
-				w.report(a, 0, err)
+				w.report(a, blindSpots{}, err)
 			}
 		}
 		rest = min(max(time.Since(began)*restFactor*time.Duration(w.watching.Load()), minRest), maxRest)

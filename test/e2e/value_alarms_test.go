@@ -228,6 +228,13 @@ func TestValueAlarms(t *testing.T) {
 	s.awaitAlert("raised: tank_full tank=north", "level=94.2")
 	s.awaitAlert("raised: runs_dry area=north, pump=1", "running=true, flow=0.5")
 
+	t.Run("a row from the future", func(t *testing.T) {
+		await(t, "the doctor warns", func() bool {
+			_, out := runTnode(t, "doctor", "--json", "-c", s.Hosts[0].Conf)
+			return strings.Contains(out, "alarm tank_full is partial: rows are over a minute in the future in 1 series (tank=north)")
+		})
+	})
+
 	t.Run("accounts", func(t *testing.T) {
 		s.query("CREATE USER fitter PASS 'a long password' CREATEDB 1")
 		s.query("GRANT READ ON plant.pumps TO fitter")
@@ -301,7 +308,7 @@ func TestValueAlarms(t *testing.T) {
 	}
 	s.query("ALTER STABLE plant.pumps DROP COLUMN flow")
 	await(t, "the alarm", func() bool { return strings.Contains(programs.ActiveAlarms(t, s.Client), "VALUE_ALARM_FAILING") })
-	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW ALARM RULES"), "status")), "[ready ready failing ready]")
+	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW ALARM RULES"), "status")), "[partial partial failing ready]")
 	s.write(aged("pumps,area=north,pump=4 running=t,flow=0.25", 31*time.Second))
 	s.awaitAlert("raised: runs_dry", "flow=0.25")
 	s.expectAlerts(0, "gone")

@@ -32,6 +32,8 @@ func TestOnlyGoodValuesClear(t *testing.T) {
 	s.expectActive("area=a, pump=dry")
 	expect.Equal(t, s.Column("SHOW ALARM RULES", "status")[0], "partial")
 	expect.Equal(t, s.Column("SHOW ALARM RULES", "partial_series")[0], "2")
+	reason := s.Column("SHOW ALARM RULES", "error")[0]
+	expect.Equal(t, strings.Contains(reason, "no value in 2 series (area=a, pump=dry; area=a, pump=good)"), true, reason)
 	findPartial := strings.Replace(docs.Blocks(t, "reference/value-alarms.md", "sql")[0], "'north'", "'a'", 1)
 	expect.Equal(t, fmt.Sprint(s.Column(findPartial, "pump")), "[dry good]")
 
@@ -208,4 +210,41 @@ func TestCreateChecksAndWarns(t *testing.T) {
 	c.Exec("CREATE ALARM restored ON plant.silos WHEN level IS NULL SINCE '2026-01-01'")
 	warning := c.Column(create+"level > 1 AND silo IS NULL AND note IS NOT NULL", "warning")
 	expect.Equal(t, strings.Contains(fmt.Sprint(warning), "no target"), true, warning)
+}
+
+// A device sends its local time as UTC, so its trips would count an hour late.
+func TestClockAheadMakesRulePartial(t *testing.T) {
+	s := startSite(t, 1)
+	s.write("tanks,area=a,tank=north level=50", "tanks,area=a,tank=planned level=50", s.ago(-20*time.Second, "tanks,area=a,tank=fast level=50"),
+		s.ago(-time.Hour, "tanks,area=a,tank=planned target=70"), s.ago(-time.Hour, "tanks,area=b,tank=other level=50"))
+	const full = "full ON plant.tanks WHEN level > 90 AND area = 'a'"
+	s.create(full)
+	expectStatus := func(want string) {
+		t.Helper()
+		rules := s.Query("SHOW ALARM RULES")
+		var got []string
+		for _, column := range []string{"status", "partial_series", "future_series"} {
+			got = append(got, rules.Text(0, rules.Index(column)))
+		}
+		expect.Equal(t, strings.Join(got, " "), want)
+	}
+	expectStatus("ready 0 0")
+
+	// One series has only rows from the future, and one of those is beyond the range of Unix nanoseconds.
+	s.write(s.ago(-time.Hour, "tanks,area=a,tank=north level=99"), "tanks,area=a,tank=new level=99 30000000000000")
+	s.awaitReplay()
+	s.awaitReplay() // a pass reports its status after its uptime
+	expectStatus("partial 2 2")
+	const reason = "rows are over a minute in the future in 2 series (area=a, tank=new; area=a, tank=north)"
+	expect.Equal(t, strings.HasPrefix(s.Column("SHOW ALARM RULES", "error")[0], reason), true, s.Column("SHOW ALARM RULES", "error"))
+	warning := s.Column("CREATE OR REPLACE ALARM "+full, "warning")[0]
+	expect.Equal(t, strings.HasPrefix(warning, reason), true, warning)
+
+	blocks := docs.Blocks(t, "reference/value-alarms.md", "sql")
+	expect.Equal(t, fmt.Sprint(s.Column(blocks[1], "tank")), "[new north other planned]")
+	s.Exec(blocks[2], strings.Replace(blocks[2], "'north'", "'new'", 1))
+	s.awaitReplay()
+	s.awaitReplay()
+	expectStatus("ready 0 0")
+	s.expectSubjects()
 }
