@@ -113,7 +113,7 @@ func TestChangeActiveLimit(t *testing.T) {
 	programs.Query(t, c.Client, "CREATE ALARM runs_dry ON plant.pumps WHEN running AND flow < 1")
 
 	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
-	p.expect(".value-alarms", "tank=north", "All 27 active alarms", "runs_dry is partial", "in 1 series")
+	p.expect(".value-alarms", "tank=north", "All 27 active alarms", "runs_dry is partial", "in 1 series (pump=lacking)")
 	p.expect("head title", "27 alarms – Serving")
 	p.capture("alarms-overview")
 	p.press("Query")
@@ -132,7 +132,7 @@ func TestChangeActiveLimit(t *testing.T) {
 	expect.Equal(t, limitsOf("south"), "99,90")
 
 	p.press("Alarms27")
-	p.expect(".alarm-active", "tank=north", "pump=0", "pump=24")
+	p.expect(".alarm-active", "pump=lacking", "Values when raised", "tank=north", "pump=0", "pump=24")
 	p.expect(".alarm-rules", "partial: 1")
 	p.capture("alarms-desktop")
 	change := func(limit, screenshot string) {

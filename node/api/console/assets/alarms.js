@@ -68,13 +68,13 @@ function summary(rules, active) {
 /** Returns a warning for each of the first rules that may miss a wrong value. */
 export const ruleNotices = (rules) => rules.filter((rule) => rule.status !== 'ready').slice(0, maxShownAlarms).map((rule) =>
   notice('warn', html('b', null, rule.alarm), rule.status === 'partial'
-    ? ` is partial: some of its fields have no value in ${format.number(rule.partial_series)} series, so it may miss a fault there.`
+    ? ` is partial: ${rule.error}`
     : ` is not being evaluated. ${rule.error}`));
 
 /** Returns a table of up to limit active alarms. The rules with the fewest come first, so that a flood of one hides no other. */
 export function activeTable(active, limit) {
   const byRule = [...Map.groupBy(active, ({ alarm }) => alarm).values()].sort((a, b) => a.length - b.length);
-  return table(['Alarm', 'Series', 'Raised by', 'Since'], byRule.flat().slice(0, limit).map(row));
+  return table(['Alarm', 'Series', 'Values when raised', 'Since'], byRule.flat().slice(0, limit).map(row));
 }
 
 const row = ({ alarm, series, reading, since, view }) => [
