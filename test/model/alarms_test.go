@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,13 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
 // This file compares the history of alarms on values with a direct calculation, second by second. Each series has its
 // own kind of delivery, and a backlog of some hours. Meanwhile the master is killed again and again, and sometimes both
-// hosts are restarted. -for sets the length of the run.
+// hosts are restarted. A full tank has all its rows deleted and restored. -for sets the length of the run.
 
 const (
 	failoverEvery = 25 * time.Second
@@ -44,6 +46,7 @@ var deliveries = []delivery{
 	{offset: -2 * time.Minute, order: "oldest first"},
 	{offset: -2 * time.Minute, batches: 10 * time.Second, order: "shuffled"},
 	{offset: maxClockLead, order: "shuffled"},
+	{offset: time.Hour, order: "oldest first"}, // local time as UTC; only its backlog counts during the run
 }
 
 const maxClockLead = 5 * time.Second
@@ -195,6 +198,8 @@ func TestAlarmHistory(t *testing.T) {
 	}
 	exec("CREATE ALARM quiet ON d.pumps WHEN flow SILENT FOR %ds SINCE '%s'", silenceLimit, since)
 
+	tank := startFullTank(t, c, since)
+
 	var killed *programs.Process
 	failovers, nextFault := 0, time.Now().Add(failoverEvery/2)
 	sentAt := make([]time.Time, len(deliveries))
@@ -207,6 +212,8 @@ func TestAlarmHistory(t *testing.T) {
 			send(n, buffers[n])
 			buffers[n], sentAt[n] = nil, time.Now()
 		}
+
+		tank.step()
 
 		// A part of a backlog directly precedes each fault.
 		isFault := time.Now().After(nextFault)
@@ -258,8 +265,8 @@ func TestAlarmHistory(t *testing.T) {
 		}
 	}
 
-	history := "SELECT alarm, child, CAST(ts AS BIGINT), state FROM alarm_log.history " +
-		fmt.Sprintf("WHERE state <> 'withdrawn' AND ts <= %d AND (alarm <> 'quiet' OR ts <= %d)", last*1e9, began*1e9)
+	history := "SELECT alarm, child, CAST(ts AS BIGINT), state FROM alarm_log.history WHERE source = 'd.pumps' " +
+		fmt.Sprintf("AND state <> 'withdrawn' AND ts <= %d AND (alarm <> 'quiet' OR ts <= %d)", last*1e9, began*1e9)
 	programs.AwaitAfter(t, 30*time.Second, "the history equals the calculation", func() (bool, string) {
 		rows, missing := programs.Query(t, c.Client, history), maps.Clone(want)
 		var extra []string
@@ -274,4 +281,82 @@ func TestAlarmHistory(t *testing.T) {
 		return len(missing)+len(extra) == 0, fmt.Sprintf("missing: %v\nextra: %s", slices.Sorted(maps.Keys(missing)), strings.Join(extra, ", "))
 	})
 	t.Logf("%d events agree after %d failovers", len(want), failovers)
+
+	tank.check()
+	programs.AwaitSeen(t, "the clock that is an hour ahead, and no other, makes the rules of the pumps partial", func() (bool, string) {
+		rules := programs.Query(t, c.Client, "SHOW ALARM RULES")
+		reasons := programs.Column(t, rules, "error")
+		named := fmt.Sprintf("in the future in 1 series (p%d, n=%[1]d)", len(deliveries)-1)
+		return strings.Count(fmt.Sprint(reasons), named) == len(modelAlarms)+1, fmt.Sprint(reasons)
+	})
+}
+
+// A fullTank has had the level 95 for an hour. Again and again it loses all rows to a DELETE, until an UNDELETE.
+type fullTank struct {
+	t *testing.T
+	c *programs.Cluster
+
+	isDeleted bool
+	nextStep  time.Time
+}
+
+func startFullTank(t *testing.T, c *programs.Cluster, since string) *fullTank {
+	f := &fullTank{t: t, c: c}
+	f.query("CREATE TABLE d.tank (ts TIMESTAMP, level INT)")
+	insert := "INSERT INTO d.tank VALUES"
+	for age := 3600; age > 0; age -= 10 {
+		insert += fmt.Sprintf(" (NOW - %ds, 95)", age)
+	}
+	f.query(insert)
+	f.query("CREATE ALARM full ON d.tank WHEN level > 90 FOR 30m SINCE '" + since + "'")
+	return f
+}
+
+func (f *fullTank) query(statement string) *client.Rows {
+	return programs.Query(f.t, f.c.Client, statement)
+}
+
+// history returns the states of the tank's events, including the withdrawn ones.
+func (f *fullTank) history() string {
+	rows := f.query("SELECT state FROM alarm_log.history WHERE alarm = 'full' ORDER BY ts")
+	return strings.Join(programs.Column(f.t, rows, "state"), " ")
+}
+
+// step deletes the rows if the alarm has been active for a while, and restores them once it has ended.
+func (f *fullTank) step() {
+	if time.Now().Before(f.nextStep) {
+		return
+	}
+	f.nextStep = time.Now().Add(time.Second)
+
+	switch history := f.history(); {
+	case f.isDeleted && strings.HasSuffix(history, "gone"):
+		f.restore()
+		f.nextStep = time.Now().Add(failoverEvery)
+	case !f.isDeleted && strings.HasSuffix(history, "raised"):
+		f.query("DELETE FROM d.tank")
+		f.isDeleted = true
+	}
+}
+
+func (f *fullTank) restore() {
+	f.query("UNDELETE FROM d.tank")
+	f.query("INSERT INTO d.tank VALUES (NOW, 95)")
+	f.isDeleted = false
+}
+
+// check expects that the alarm is active, and that only a DELETE has ever ended it.
+func (f *fullTank) check() {
+	if f.isDeleted {
+		f.restore()
+	}
+
+	// The first pass after an UNDELETE replays the whole trip. The following ones must come to the same result.
+	for range 2 {
+		checked := fmt.Sprintf("SELECT ts FROM alarm_log.uptime WHERE source = 'd.tank' AND checked > %d", time.Now().UnixNano())
+		programs.Await(f.t, "a pass has run", func() bool { return len(f.query(checked).Data) > 0 })
+	}
+	if history := f.history(); !regexp.MustCompile(`^raised( gone raised)+$`).MatchString(history) {
+		f.t.Errorf("the tank has always been full, but its history is %q", history)
+	}
 }
