@@ -103,20 +103,20 @@ type change struct {
 
 	// The tags.
 	alarm, source, child string
-	created              int64 // of the alarm
+	createdAt            int64 // of the alarm
 }
 
 // isOf reports whether c is an event of a, and not of a dropped alarm that had the same name.
 func (c change) isOf(a meta.Alarm) bool {
-	return c.alarm == a.Name && c.source == a.Table.String() && c.created == a.Created.UnixNano()
+	return c.alarm == a.Name && c.source == a.Table.String() && c.createdAt == a.Created.UnixNano()
 }
 
 func (c change) row() ingest.TableRows {
 	return ingest.TableRows{
-		Table:      childName("history", c.alarm, c.source, c.child, fmt.Sprint(c.created)),
+		Table:      childName("history", c.alarm, c.source, c.child, fmt.Sprint(c.createdAt)),
 		SuperTable: "history",
 		TagNames:   []string{"alarm", "source", "child", "created"},
-		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child), timestamp(c.created)},
+		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child), timestamp(c.createdAt)},
 		Columns:    []string{"ts", "state", "series", "reading", "trend"},
 		Values: []sql.Value{
 			timestamp(c.since), text(string(c.phase)),
@@ -153,7 +153,7 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 		visit(change{
 			state:  state{phase(row[1].Text), row[0].Int},
 			series: row[2].Text, reading: row[3].Text, trend: row[4].Text,
-			alarm: row[5].Text, source: row[6].Text, child: row[7].Text, created: row[8].Int,
+			alarm: row[5].Text, source: row[6].Text, child: row[7].Text, createdAt: row[8].Int,
 		})
 	})
 }
@@ -162,8 +162,8 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 // Before level 6, it has only the period.
 type uptime struct {
 	period
-	checked  int64 // all rows that were stored before this time have been replayed
-	lateness int64 // see watcher.lateness
+	replayedUpTo int64 // all rows that were stored before this time have been replayed
+	lateness     int64 // see watcher.lateness
 }
 
 func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
@@ -175,9 +175,9 @@ func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
 		Columns:    []string{"ts", "ended"},
 		Values:     []sql.Value{timestamp(u.from), timestamp(u.to)},
 	}
-	if u.checked != 0 {
+	if u.replayedUpTo != 0 {
 		row.Columns = append(row.Columns, "checked", "lateness")
-		row.Values = append(row.Values, timestamp(u.checked), bigint(u.lateness))
+		row.Values = append(row.Values, timestamp(u.replayedUpTo), bigint(u.lateness))
 	}
 	return row
 }

@@ -35,7 +35,7 @@ func TestMachine(t *testing.T) {
 		"deadband":                 {levels: "110 97 120 88 130 97 140 84", want: "raised 110, cleared 140"},
 		"FOR began earlier":        {timing: timing{delay: 90}, levels: "50 97", want: "raised 140"},
 		"an old row ends it":       {from: state{raised, 10}, levels: "50 40", want: "cleared 99"},
-		"a fault of days ago":      {timing: timing{oldest: 60, present: 99}, levels: "50 97", want: "raised 99"},
+		"a fault of days ago":      {timing: timing{oldestDue: 60, presentAt: 99}, levels: "50 97", want: "raised 99"},
 		"the series has ended":     {from: state{retired, 60}, levels: "50 97"},
 		"unknown clears nothing":   {from: state{raised, 10}, levels: "110 -1"},
 		"CLEAR lasts until a row":  {levels: "110 97 150 97", recorded: []state{{retired, 120}}, want: "raised 110, retired 120, raised 150"},
@@ -51,13 +51,13 @@ func TestMachine(t *testing.T) {
 		"waiting withdraws nothing": {timing: delayed, levels: "120 97", lateness: 80, recorded: trip[:1], want: "raised 140"},
 		"a row disproves a trip":    {timing: delayed, levels: "120 97 139 40", recorded: trip},
 
-		"rows before the alarm": {timing: timing{start: 160}, levels: "110 97 120 40 130 97", want: "raised 160"},
-		"a new limit":           {timing: timing{start: 160}, levels: "140 80", recorded: trip[:1], want: "cleared 160"},
+		"rows before the alarm": {timing: timing{appliesFrom: 160}, levels: "110 97 120 40 130 97", want: "raised 160"},
+		"a new limit":           {timing: timing{appliesFrom: 160}, levels: "140 80", recorded: trip[:1], want: "cleared 160"},
 		"a second trip before the alarm": {
-			timing: timing{start: 160}, levels: "110 97", recorded: []state{{raised, 160}, {normal, 161}}, want: "raised 162",
+			timing: timing{appliesFrom: 160}, levels: "110 97", recorded: []state{{raised, 160}, {normal, 161}}, want: "raised 162",
 		},
 
-		"rows before the upgrade":   {timing: timing{frozen: 160}, levels: "110 97 120 40 170 97", want: "raised 170"},
+		"rows before the upgrade":   {timing: timing{frozenBefore: 160}, levels: "110 97 120 40 170 97", want: "raised 170"},
 		"a trip has expired":        {levels: "150 40", recorded: trip, want: "raised 140, cleared 150"},
 		"a trip was deleted":        {levels: "110 40", recorded: trip, revised: 160, want: "raised 140, cleared 150"},
 		"its end was deleted":       {levels: "140 97", recorded: trip, revised: 160, want: "raised 140, cleared 150, raised 160"},
@@ -67,9 +67,9 @@ func TestMachine(t *testing.T) {
 			want: "raised 110, cleared 120, raised 140, cleared 150",
 		},
 	} {
-		c.settleAt = 150
+		c.nextWindowStart = 150
 		m := newMachine(&c.timing, position{state: cmp.Or(c.from, state{phase: normal})}, 99)
-		m.revised, m.arrived = c.revised, c.arrived
+		m.frozenBefore, m.arrived = c.revised, c.arrived
 		for _, recorded := range c.recorded {
 			m.recall(recorded)
 		}
@@ -101,7 +101,7 @@ func sampleOf(at, level int64, silent bool) sample {
 func TestShiftedTripIsNoNews(t *testing.T) {
 	var shifted track
 	for _, s := range []state{{raised, 10}, {normal, 20}, {raised, 35}, {normal, 50}, {raised, 60}, {normal, 70}, {raised, 80}} {
-		shifted.events = append(shifted.events, event{state: s})
+		shifted.machine.events = append(shifted.machine.events, event{state: s})
 	}
 	shifted.recorded = []change{{state: state{raised, 40}}} // it was still active
 	expect.Equal(t, fmt.Sprint(shifted.newTrips()), "[0 4 6]")
@@ -138,7 +138,7 @@ func TestResentRowsStarveNoBacklog(t *testing.T) {
 
 		starts := map[string]int64{}
 		for child, d := range all {
-			starts[child] = d.from
+			starts[child] = d.replayFrom
 		}
 		for _, group := range all.inTurn(starts, now)[:groupsPerPass] {
 			for _, child := range group.names {
@@ -151,7 +151,7 @@ func TestResentRowsStarveNoBacklog(t *testing.T) {
 
 func TestPartsOfBacklogMakeOneMessage(t *testing.T) {
 	part := func(queued time.Duration, state phase) waiting {
-		w := waiting{queued: int64(queued), urgent: true}
+		w := waiting{queuedAt: int64(queued), urgent: true}
 		w.Alarm, w.State, w.Object, w.Lines = "a", string(state), "tank=1", []string{"an event"}
 		return w
 	}
@@ -188,7 +188,7 @@ func TestScopeAndLimits(t *testing.T) {
 func TestChatterWaitsButIsNotDropped(t *testing.T) {
 	const now = int64(maxHold)
 	alert := func(alarm string, age int64, urgent bool) waiting {
-		w := waiting{queued: now - age, urgent: urgent}
+		w := waiting{queuedAt: now - age, urgent: urgent}
 		w.Alarm = alarm
 		return w
 	}

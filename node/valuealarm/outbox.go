@@ -71,7 +71,7 @@ func splitPast(reports []report) (over, current []report) {
 }
 
 func (r report) alertState() phase {
-	if r.ended != 0 {
+	if r.endedAt != 0 {
 		return past
 	}
 	return r.phase
@@ -104,13 +104,13 @@ func (s *Service) outboxValues(reports []report, urgent bool) []sql.Value {
 	for _, r := range reports[:min(len(reports), maxLines)] {
 		lines = append(lines, s.line(r))
 	}
-	if len(reports) > maxLines && first.ended == 0 { // combinePast counts the others
+	if len(reports) > maxLines && first.endedAt == 0 { // combinePast counts the others
 		lines = append(lines, fmt.Sprintf("and %d more series: see %s", len(reports)-maxLines, historyTable))
 	}
 
 	bySeries := slices.CompactFunc(slices.Clone(reports), func(a, b report) bool { return a.child == b.child })
 	series, trend := seriesList(first.series, len(bySeries)), first.trend
-	if first.ended == 0 && !slices.ContainsFunc(reports, func(r report) bool { return !r.late }) {
+	if first.endedAt == 0 && !slices.ContainsFunc(reports, func(r report) bool { return !r.late }) {
 		series += " (late)"
 	}
 	for _, r := range bySeries[1:min(len(bySeries), maxTrendSeries)] {
@@ -127,7 +127,7 @@ func (s *Service) outboxValues(reports []report, urgent bool) []sql.Value {
 func (s *Service) line(r report) string {
 	word, remark := r.alertState(), ""
 	if word == past {
-		word, remark = raised, " (late; over at "+s.formatTime(r.ended)+")"
+		word, remark = raised, " (late; over at "+s.formatTime(r.endedAt)+")"
 	} else if r.late {
 		remark = " (late)"
 	}
@@ -150,15 +150,15 @@ func outboxRow(target string, columns []string, values []sql.Value) ingest.Table
 func (s *Service) uniqueNow() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lastQueued = max(s.lastQueued+1, s.now())
-	return s.lastQueued
+	s.lastQueuedAt = max(s.lastQueuedAt+1, s.now())
+	return s.lastQueuedAt
 }
 
 // A waiting alert is a row of the outbox that has not been sent. Its Trend lacks the console's address.
 type waiting struct {
 	notify.ValueAlert
-	queued int64
-	urgent bool
+	queuedAt int64
+	urgent   bool
 }
 
 func (w waiting) isPast() bool { return phase(w.State) == past }
@@ -181,7 +181,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	}
 	statement := fmt.Sprintf("SELECT ts, urgent, alarm, state, since, series, events, trend %s ORDER BY ts LIMIT %d", unsent, maxWaiting)
 	err := s.query(ctx, statement, func(row []sql.Value) {
-		all = append(all, waiting{queued: row[0].Int, urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
+		all = append(all, waiting{queuedAt: row[0].Int, urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
 			Alarm:  row[2].Text,
 			State:  row[3].Text,
 			Since:  time.Unix(0, row[4].Int),
@@ -199,7 +199,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	switch {
 	case due[0].isPast():
 		// Only an outbox with such an alert is sure to have the column.
-		newest := due[len(due)-1].queued
+		newest := due[len(due)-1].queuedAt
 		statement := fmt.Sprintf("SELECT SUM(trips) %s AND alarm = %s AND ts <= %d", unsent, text(alert.Alarm).SQL(), newest)
 		var trips int64
 		if err := s.query(ctx, statement, func(row []sql.Value) { trips = row[0].Int }); err != nil {
@@ -215,7 +215,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	}
 	var sent []sql.Value
 	for _, w := range due {
-		sent = append(sent, timestamp(w.queued), sql.Bool(true))
+		sent = append(sent, timestamp(w.queuedAt), sql.Bool(true))
 	}
 	alert.Confirm = func(ctx context.Context) error {
 		return s.write(ctx, []ingest.TableRows{outboxRow(target, []string{"ts", "sent"}, sent)})
@@ -286,8 +286,8 @@ func nextDue(all []waiting, now int64) []waiting {
 			calm, hold, isUrgent = pastCalmTime, maxPastHold, false
 		}
 
-		isCalm := now-alerts[len(alerts)-1].queued >= int64(calm)
-		isOverdue := now-oldest.queued >= int64(hold) || len(all) == maxWaiting
+		isCalm := now-alerts[len(alerts)-1].queuedAt >= int64(calm)
+		isOverdue := now-oldest.queuedAt >= int64(hold) || len(all) == maxWaiting
 		switch {
 		case !isUrgent && !isCalm && !isOverdue:
 		case oldest.isPast():

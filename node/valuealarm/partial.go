@@ -67,7 +67,7 @@ func (p *pass) findBlindSpots(ctx context.Context) (map[string]blindSpots, error
 	}
 	incomplete := map[string]*series{}
 	for child, s := range p.reader.series {
-		if s.last != 0 && slices.ContainsFunc(s.values, sql.Value.IsNull) {
+		if s.lastRowAt != 0 && slices.ContainsFunc(s.values, sql.Value.IsNull) {
 			incomplete[child] = s
 		}
 	}
@@ -118,7 +118,7 @@ func (r *reader) futureValues(ctx context.Context, all map[string]*series) (map[
 	}
 
 	// The pass may have begun long ago, so its own time would make punctual rows look early.
-	ahead := where(r.timeCondition(">", r.now()+int64(maxLead)))
+	ahead := where(r.timeCondition(">", r.service.now()+int64(maxLead)))
 	return future, r.eachRow(ctx, find, "LAST(%s)", ahead, func(*series) error { return nil })
 }
 
@@ -175,8 +175,8 @@ func (u *rule) lacksSome(s *series) bool {
 // isRetired reports whether a series has ended or been retired, and has had no row since.
 func (p *pass) isRetired(u *rule, s *series) bool {
 	last := u.initialState()
-	if t := p.tracks[s.name][u.Name]; t != nil {
-		last = t.state
+	if t := p.watcher.tracks[s.name][u.alarm.Name]; t != nil {
+		last = t.machine.state
 	}
-	return last.phase == retired && s.last <= last.since
+	return last.phase == retired && s.lastRowAt <= last.since
 }

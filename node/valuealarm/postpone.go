@@ -29,9 +29,9 @@ const (
 // postponeTrips leaves the trips that have ended in t.events[known:] to a later pass, if this one has found enough.
 // It omits only whole trips that the history lacks, so the present state is right and no event is withdrawn.
 func (p *pass) postponeTrips(t *track, known int) {
-	for i := max(known, 1); i < len(t.events); i++ {
-		start, end := t.events[i-1], t.events[i]
-		isPastTrip := start.phase == raised && end.phase == normal && end.since < p.from
+	for i := max(known, 1); i < len(t.machine.events); i++ {
+		start, end := t.machine.events[i-1], t.machine.events[i]
+		isPastTrip := start.phase == raised && end.phase == normal && end.since < p.watcher.windowStart
 		if !isPastTrip || t.isRecorded(period{start.since, end.since}) {
 			continue
 		}
@@ -39,7 +39,7 @@ func (p *pass) postponeTrips(t *track, known int) {
 		p.pastTrips++
 		if p.pastTrips > maxPastTrips && i > minTrackEvents {
 			t.resumeAt = cmp.Or(t.resumeAt, start.since)
-			t.events = slices.Delete(t.events, i-1, i+1)
+			t.machine.events = slices.Delete(t.machine.events, i-1, i+1)
 			p.reader.memory.Free(2 * eventBytes)
 			i -= 2
 		}
@@ -55,7 +55,7 @@ func (t *track) isRecorded(p period) bool {
 // resumeAt returns the start of the first trip of a series that this pass has postponed, or never.
 func (p *pass) resumeAt(child string) int64 {
 	first := int64(never)
-	for _, t := range p.tracks[child] {
+	for _, t := range p.watcher.tracks[child] {
 		first = min(first, cmp.Or(t.resumeAt, never))
 	}
 	return first
@@ -69,7 +69,7 @@ func (p *pass) payPostponed(ctx context.Context, deadline time.Time) {
 		from int64
 	}
 	var turns []turn
-	for _, all := range []debts{p.noted, p.doubted} {
+	for _, all := range []debts{p.watcher.noted, p.watcher.doubted} {
 		for child, from := range p.startsOf(all, true) {
 			turns = append(turns, turn{payment{all, child}, from})
 		}
@@ -114,13 +114,13 @@ func (p *pass) tryReplay(ctx context.Context, group seriesGroup, all debts) bool
 
 		d := all[child]
 		d.failures++
-		d.err = fmt.Errorf("replay the rows of the series %s since %s: %w", label, p.formatTime(group.from), err)
+		d.err = fmt.Errorf("replay the rows of the series %s since %s: %w", label, p.service.formatTime(group.replayFrom), err)
 		d.postponedTo = p.now
 		if len(group.names) == 1 { // in a larger group, another series may be the cause
 			d.postponedTo += int64(retryPause)
 		}
 		if d.failures >= maxFailures {
-			p.Log.Warn("late rows not evaluated; their trips are missing from the history", "table", p.name.String(), "err", d.err)
+			p.service.Log.Warn("late rows not evaluated; their trips are missing from the history", "table", p.reader.table.name.String(), "err", d.err)
 			delete(all, child)
 		}
 	}
@@ -130,7 +130,7 @@ func (p *pass) tryReplay(ctx context.Context, group seriesGroup, all debts) bool
 // replayError returns the error of the debt that has failed most often, or nil.
 func (p *pass) replayError() error {
 	worst := &debt{}
-	for _, all := range []debts{p.noted, p.doubted} {
+	for _, all := range []debts{p.watcher.noted, p.watcher.doubted} {
 		for _, d := range all {
 			if d.failures > worst.failures {
 				worst = d

@@ -9,8 +9,8 @@ import (
 
 // The reading is what an alert tells its recipient about the cause.
 func TestReadingDescribesTheCause(t *testing.T) {
-	r := &reader{Service: &Service{}}
-	r.Zone = time.UTC
+	r := &reader{service: &Service{}}
+	r.service.Zone = time.UTC
 	for _, name := range []string{"running", "unused", "flow"} {
 		r.inputs = append(r.inputs, input{Column: sql.Column{Name: name}, tag: noTag})
 	}
@@ -22,9 +22,9 @@ func TestReadingDescribesTheCause(t *testing.T) {
 	}
 
 	for want, got := range map[string]string{
-		"running=true, flow=0.2":              onValues.reading(row),
-		"last row at " + r.formatTime(row.at): onSilence.reading(row),
-		"the series has no rows any more":     onValues.reading(sample{}),
+		"running=true, flow=0.2":                      onValues.reading(row),
+		"last row at " + r.service.formatTime(row.at): onSilence.reading(row),
+		"the series has no rows any more":             onValues.reading(sample{}),
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)

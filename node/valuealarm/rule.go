@@ -28,8 +28,8 @@ const (
 
 // A rule is a compiled alarm. It belongs to one reader.
 type rule struct {
-	meta.Alarm
-	timing
+	alarm        meta.Alarm
+	timing       timing
 	reader       *reader
 	watchedSince int64 // rows that were stored before this time give only the present state
 
@@ -56,12 +56,12 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &rule{Alarm: a, reader: r, timed: -1}
-	u.timing = timing{delay: int64(q.For), silent: q.When == nil, start: a.Created.UnixNano()}
+	u := &rule{alarm: a, reader: r, timed: -1}
+	u.timing = timing{delay: int64(q.For), silent: q.When == nil, appliesFrom: a.Created.UnixNano()}
 	if a.Replaced {
-		u.start = storedAt(a)
+		u.timing.appliesFrom = storedAt(a)
 	}
-	u.watchedSince = u.start
+	u.watchedSince = u.timing.appliesFrom
 	if a.Restored {
 		u.watchedSince = storedAt(a)
 	}
@@ -80,11 +80,11 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 		u.timed = addOnce(&r.timed, u.fields[0])
 	case q.Field != "":
 		return nil, invalid("SILENT watches a field, but %s is a tag: see DESCRIBE %s", quoteName(q.Field), a.Table)
-	case !hasField && !u.silent:
+	case !hasField && !u.timing.silent:
 		return nil, invalid("WHEN %s reads no field of %s: compare a field, as in level > 90", sql.Brief(q.When), a.Table)
 	}
 
-	if scope := scopeOf(q.When, r.schema); scope != nil {
+	if scope := scopeOf(q.When, r.table.schema); scope != nil {
 		if u.scope, err = u.env().CompileCondition(scope, u.resolve); err != nil {
 			return nil, err
 		}
@@ -115,7 +115,7 @@ func scopeOf(condition sql.Expr, schema route.Schema) sql.Expr {
 
 func (u *rule) env() *expr.Env {
 	r := u.reader
-	return &expr.Env{Time: sql.TimeContext{Zone: r.Zone}, Precision: r.precision, Memory: r.memory}
+	return &expr.Env{Time: sql.TimeContext{Zone: r.service.Zone}, Precision: r.table.precision, Memory: r.memory}
 }
 
 func (u *rule) compileCondition(e sql.Expr) (*expr.Expr, error) {
@@ -142,7 +142,7 @@ func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
 	}
 
 	named := func(c sql.Column) bool { return c.Name == ref.Name }
-	fields := r.schema.Columns[1:]
+	fields := r.table.schema.Columns[1:]
 	in := input{tag: slices.IndexFunc(r.tags, named)}
 	if field := slices.IndexFunc(fields, named); field >= 0 {
 		in = input{Column: fields[field], tag: noTag}
@@ -151,7 +151,8 @@ func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
 	} else if ref.Name == "silent" {
 		return 0, sql.Column{}, invalid("SILENT takes no condition and needs FOR, as in WHEN level SILENT FOR 15m: it watches all series")
 	} else {
-		return 0, sql.Column{}, meta.Errorf(errcode.ColumnName, "Invalid column name: %s is no field or tag: see DESCRIBE %s", ref, u.Table)
+		return 0, sql.Column{}, meta.Errorf(errcode.ColumnName, "Invalid column name: %s is no field or tag: see DESCRIBE %s",
+			ref, u.alarm.Table)
 	}
 
 	index = addOnce(&r.inputs, in)
@@ -172,10 +173,10 @@ func addOnce[T comparable](list *[]T, x T) int {
 
 // endedBefore returns the time up to which the last row of a series means that it had ended before the alarm began.
 func (u *rule) endedBefore() int64 {
-	if u.silent {
-		return u.Created.UnixNano() - max(u.delay, int64(window))
+	if u.timing.silent {
+		return u.alarm.Created.UnixNano() - max(u.timing.delay, int64(window))
 	}
-	return u.Created.Add(-endedAfter).UnixNano()
+	return u.alarm.Created.Add(-endedAfter).UnixNano()
 }
 
 // initialState returns the state of a series without events. It is not watched until it has a row that is recent enough.
@@ -223,11 +224,11 @@ func (u *rule) reading(cause sample) string {
 	if cause.at == 0 {
 		return "the series has no rows any more"
 	}
-	if u.silent && len(u.fields) > 0 {
-		return "last " + u.reader.inputs[u.fields[0]].Name + " at " + u.reader.formatTime(cause.at)
+	if u.timing.silent && len(u.fields) > 0 {
+		return "last " + u.reader.inputs[u.fields[0]].Name + " at " + u.reader.service.formatTime(cause.at)
 	}
-	if u.silent {
-		return "last row at " + u.reader.formatTime(cause.at)
+	if u.timing.silent {
+		return "last row at " + u.reader.service.formatTime(cause.at)
 	}
 
 	var pairs []string
@@ -257,15 +258,15 @@ func (u *rule) trend(child string, at int64) string {
 		fields = append(fields, u.reader.inputs[i].Name)
 	}
 	if len(fields) == 0 {
-		for _, c := range u.reader.schema.Columns[1:] {
+		for _, c := range u.reader.table.schema.Columns[1:] {
 			fields = append(fields, c.Name)
 		}
 	}
 
 	t := time.Unix(0, at).UTC()
 	return "#trends?" + url.Values{
-		"db":         {u.Table.Database},
-		"table":      {u.Table.Name},
+		"db":         {u.alarm.Table.Database},
+		"table":      {u.alarm.Table.Name},
 		"field":      fields[:min(len(fields), maxTrendFields)],
 		"tag.tbname": {child},
 		"from":       {t.Add(-trendMargin).Format(time.RFC3339)},

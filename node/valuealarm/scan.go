@@ -25,16 +25,16 @@ const (
 
 // A table is a watched table as of one moment.
 type table struct {
-	name      sql.TableName
-	schema    route.Schema
-	precision sql.Precision
-	dbCreated int64 // when its database was created
+	name        sql.TableName
+	schema      route.Schema
+	precision   sql.Precision
+	dbCreatedAt int64 // when its database was created
 }
 
 // A reader reads one table for some rules. It lasts for one pass or statement.
 type reader struct {
-	*Service
-	table
+	service *Service
+	table   table
 
 	memory    *alloc.Allocator
 	allowance memory.Allowance // pays for memory
@@ -54,13 +54,13 @@ type input struct {
 
 // A series is a child table during a scan.
 type series struct {
-	name   string
-	tags   []sql.Value // as in reader.tags
-	values []sql.Value // as in reader.inputs; the last value of each
-	last   int64       // the time of its last row; zero if it has none
+	name      string
+	tags      []sql.Value // as in reader.tags
+	values    []sql.Value // as in reader.inputs; the last value of each
+	lastRowAt int64       // the time of its last row; zero if it has none
 
 	valueTimes []int64 // as in reader.timed; the time of the last value of each, or zero
-	firstNew   int64   // the time of its first row that no earlier pass has seen, or zero
+	firstNewAt int64   // the time of its first row that no earlier pass has seen, or zero
 }
 
 // A batch holds samples. Those of one series are in time order.
@@ -77,7 +77,7 @@ type batch struct {
 // withReader calls use with a reader whose memory counts like that of a statement.
 func (s *Service) withReader(ctx context.Context, t table, use func(*reader) error) (err error) {
 	tags := append([]sql.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
-	r := &reader{Service: s, table: t, tags: tags, series: map[string]*series{}}
+	r := &reader{service: s, table: t, tags: tags, series: map[string]*series{}}
 	r.allowance = s.Memory.Allow(session.Account(), 0)
 	r.memory = alloc.From(ctx, &r.allowance)
 	defer r.release()
@@ -95,7 +95,7 @@ func (r *reader) release() {
 // grows again once the budget has refused it.
 func (r *reader) shrink(bytes int64) {
 	r.release()
-	r.allowance = r.Memory.Allow(session.Account(), 0)
+	r.allowance = r.service.Memory.Allow(session.Account(), 0)
 	r.memory.Charge(bytes)
 }
 
@@ -110,7 +110,7 @@ func (r *reader) scan(ctx context.Context, filter string, from, to int64, visit 
 	b := r.newBatch()
 	b.settled = true
 	for _, s := range all {
-		if s.last == 0 {
+		if s.lastRowAt == 0 {
 			continue
 		}
 		if err := b.add(s, visit); err != nil {
@@ -144,7 +144,7 @@ func (b *batch) add(s *series, visit func(*batch) error) error {
 		b.Columns[i].AppendValue(v)
 	}
 	b.series = append(b.series, s)
-	b.times = append(b.times, s.last)
+	b.times = append(b.times, s.lastRowAt)
 	b.valueTimes = append(b.valueTimes, s.valueTimes...)
 	b.Rows++
 
@@ -172,8 +172,8 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[
 	}
 
 	all := map[string]*series{}
-	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.name, where(filter))
-	err := r.query(ctx, statement, func(row []sql.Value) {
+	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.table.name, where(filter))
+	err := r.service.query(ctx, statement, func(row []sql.Value) {
 		s := r.newSeries(slices.Clone(row))
 		for _, v := range row {
 			r.memory.Charge(alloc.Size[sql.Value](1) + int64(len(v.Text)))
@@ -213,10 +213,10 @@ func among(all map[string]*series) func(child string) *series {
 func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, where string) error {
 	for i, field := range r.timed {
 		statement := fmt.Sprintf("SELECT tbname, %s, LAST(%s) FROM %s %s PARTITION BY tbname",
-			quoteName(r.schema.Columns[0].Name), quoteName(r.inputs[field].Name), r.name, where)
-		err := r.query(ctx, statement, func(row []sql.Value) {
+			quoteName(r.table.schema.Columns[0].Name), quoteName(r.inputs[field].Name), r.table.name, where)
+		err := r.service.query(ctx, statement, func(row []sql.Value) {
 			if s := all[row[0].Text]; s != nil && !row[2].IsNull() {
-				s.valueTimes[i] = row[1].Int * int64(r.precision.Unit())
+				s.valueTimes[i] = row[1].Int * int64(r.table.precision.Unit())
 			}
 		})
 		if err != nil {
@@ -229,7 +229,7 @@ func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, whe
 // eachRow selects the time and the fields of each series, each in the given format. It applies each row to its
 // series, and then calls visit. A series for which find returns nil is new, and is left to the next pass.
 func (r *reader) eachRow(ctx context.Context, find func(child string) *series, format, where string, visit func(*series) error) error {
-	items := []string{"tbname", fmt.Sprintf(format, quoteName(r.schema.Columns[0].Name))}
+	items := []string{"tbname", fmt.Sprintf(format, quoteName(r.table.schema.Columns[0].Name))}
 	var fields []int
 	for i, in := range r.inputs {
 		if in.tag == noTag {
@@ -239,9 +239,9 @@ func (r *reader) eachRow(ctx context.Context, find func(child string) *series, f
 	}
 
 	var s *series
-	unit := int64(r.precision.Unit())
-	statement := fmt.Sprintf("SELECT %s FROM %s %s PARTITION BY tbname", strings.Join(items, ", "), r.name, where)
-	return r.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
+	unit := int64(r.table.precision.Unit())
+	statement := fmt.Sprintf("SELECT %s FROM %s %s PARTITION BY tbname", strings.Join(items, ", "), r.table.name, where)
+	return r.service.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
 		names, times, values := &page.Columns[0], &page.Columns[1], page.Columns[2:]
 		for row := range page.Rows {
 			if times.Nulls.Get(row) {
@@ -254,14 +254,14 @@ func (r *reader) eachRow(ctx context.Context, find func(child string) *series, f
 				continue
 			}
 
-			s.last = times.Ints[row] * unit
+			s.lastRowAt = times.Ints[row] * unit
 			for i, field := range fields {
 				if values[i].Nulls.Get(row) {
 					continue
 				}
 				s.values[field] = values[i].Value(row)
 				if timed := slices.Index(r.timed, field); timed >= 0 {
-					s.valueTimes[timed] = s.last
+					s.valueTimes[timed] = s.lastRowAt
 				}
 			}
 			if err := visit(s); err != nil {
@@ -274,7 +274,7 @@ func (r *reader) eachRow(ctx context.Context, find func(child string) *series, f
 
 // timeCondition compares the time of a row with t, which must be a whole number of milliseconds.
 func (r *reader) timeCondition(operator string, t int64) string {
-	return fmt.Sprint(quoteName(r.schema.Columns[0].Name), " ", operator, " ", t/int64(r.precision.Unit()))
+	return fmt.Sprint(quoteName(r.table.schema.Columns[0].Name), " ", operator, " ", t/int64(r.table.precision.Unit()))
 }
 
 // generatedName matches the name of a table that was created for a collector's series.
@@ -292,7 +292,7 @@ func (r *reader) label(s *series) string {
 		parts = slices.Insert(parts, 0, s.name)
 	}
 	if len(parts) == 0 {
-		return r.name.Name
+		return r.table.name.Name
 	}
 	return strings.Join(parts, ", ")
 }

@@ -14,12 +14,12 @@ const (
 // A sender is what the passes have seen of the deliveries of one series. A delivery is the rows that a pass finds
 // after the newest known one. Its lateness is the age of the oldest of those rows. All fields are in nanoseconds.
 type sender struct {
-	newest    int64 // the time of the newest row
-	newestAge int64 // the age of that row when it was found
+	newestRowAt int64 // the time of the newest row
+	newestAge   int64 // the age of that row when it was found
 
-	previous int64 // the lateness of the last delivery, or at first that of the table
-	usual    int64 // the smaller lateness of the last two deliveries, so that a single backlog does not count
-	measured bool  // there has been a delivery
+	lastLateness  int64 // the lateness of the last delivery, or at first that of the table
+	usualLateness int64 // the smaller lateness of the last two deliveries, so that a single backlog does not count
+	measured      bool  // there has been a delivery
 }
 
 // deliver notes rows from oldest to newest, which have arrived between the passes at passes.from and passes.to.
@@ -32,15 +32,15 @@ func (s *sender) deliver(oldest, newest int64, passes period) {
 	// A backlog may come in parts, each of which catches up. They must not confirm each other's lateness.
 	age := passes.to - newest
 	catchesUp := s.measured && age < s.newestAge-int64(minOutage)
-	if catchesUp && lateness < s.previous-int64(minOutage) {
-		s.usual = min(s.usual, lateness)
+	if catchesUp && lateness < s.lastLateness-int64(minOutage) {
+		s.usualLateness = min(s.usualLateness, lateness)
 	} else {
-		s.usual = min(s.previous, lateness)
+		s.usualLateness = min(s.lastLateness, lateness)
 	}
-	s.newest, s.newestAge, s.previous, s.measured = newest, age, lateness, true
+	s.newestRowAt, s.newestAge, s.lastLateness, s.measured = newest, age, lateness, true
 }
 
 // clock returns the time up to which the rows of the series have probably arrived by now.
-func (s *sender) clock(now int64) int64 {
-	return max(s.newest, now-min(s.usual, s.newestAge+int64(maxBatching)))
+func (s *sender) knownUpTo(now int64) int64 {
+	return max(s.newestRowAt, now-min(s.usualLateness, s.newestAge+int64(maxBatching)))
 }

@@ -27,11 +27,11 @@ func TestSenderWaits(t *testing.T) {
 		"punctual in a late table":   {120, []delivery{{9, 9, 10}}, 0},
 	} {
 		const second = int64(time.Second)
-		s := sender{previous: c.table * second, usual: c.table * second}
+		s := sender{lastLateness: c.table * second, usualLateness: c.table * second}
 		for _, d := range c.deliveries {
 			s.deliver(d.oldest*second, d.newest*second, period{(d.at - 2) * second, d.at * second})
 		}
 		const now = 1e5 * second
-		expect.Equal(t, time.Duration(now-s.clock(now)), c.want, name)
+		expect.Equal(t, time.Duration(now-s.knownUpTo(now)), c.want, name)
 	}
 }

@@ -67,10 +67,10 @@ type Service struct {
 	watching atomic.Int64 // the number of running watchers
 	uptimes  *uptimeQueue
 
-	mu         sync.Mutex
-	failures   map[string]string     // why each alarm's last pass has failed, or ""; only for those that this host evaluates
-	spots      map[string]blindSpots // of those alarms
-	lastQueued int64                 // see uniqueNow
+	mu           sync.Mutex
+	failures     map[string]string     // why each alarm's last pass has failed, or ""; only for those that this host evaluates
+	spots        map[string]blindSpots // of those alarms
+	lastQueuedAt int64                 // see uniqueNow
 }
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
@@ -133,7 +133,7 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 		d := cmp.Or(seen[name], &deliveries{})
 		kept[name] = d
 		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) {
-			w := &watcher{Service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*buckets{}, deliveries: d}
+			w := &watcher{service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*buckets{}, deliveries: d}
 			for _, a := range alarms {
 				w.buckets[a.Name] = &buckets{}
 			}
@@ -262,7 +262,7 @@ func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, err
 	if err != nil {
 		return t, err
 	}
-	t.precision, t.dbCreated = db.Options.TimeUnit(), db.Created.UnixNano()
+	t.precision, t.dbCreatedAt = db.Options.TimeUnit(), db.Created.UnixNano()
 	t.schema, err = s.Router.FetchSchema(ctx, db, route.ShardOf(name.Name, db.Groups), name.Name)
 	return t, err
 }

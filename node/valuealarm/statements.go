@@ -149,7 +149,7 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 			return err
 		}
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			last := all[name].last
+			last := all[name].lastRowAt
 			isWatched := u.timed < 0 || all[name].valueTimes[u.timed] != 0
 			if isWatched && last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
 				ended.AddRow(clipped(r.label(all[name]), textBytes), listedTime(last))
@@ -227,11 +227,11 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 	}
 	var rows []ingest.TableRows
 	retirement := change{
-		state:   state{retired, s.now()},
-		alarm:   a.Name,
-		source:  a.Table.String(),
-		created: a.Created.UnixNano(),
-		reading: reason,
+		state:     state{retired, s.now()},
+		alarm:     a.Name,
+		source:    a.Table.String(),
+		createdAt: a.Created.UnixNano(),
+		reading:   reason,
 	}
 	for child, label := range labels {
 		retirement.child, retirement.series = child, label

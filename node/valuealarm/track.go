@@ -12,28 +12,28 @@ const lateAlert = time.Minute
 
 // A track follows one alarm of one series. A series that is normal and has no recent event needs none.
 type track struct {
-	machine
+	machine machine
 	label   string  // of the series, as the history last had it
 	chatter buckets // limits its urgent alerts
 
 	// These fields belong to the current pass.
-	rule     *rule
-	heldThen int64    // position.held at the end of the previous pass's settled time; zero if it was raised then
-	isOut    bool     // the tags of the series rule the condition out
-	recorded []change // what the history has for the replayed time, in time order
-	resumeAt int64    // the start of the first trip that is left to a later pass, or zero
+	rule           *rule
+	knownHeldSince int64    // position.held at the end of the previous pass's settled time; zero if it was raised then
+	isOut          bool     // the tags of the series rule the condition out
+	recorded       []change // what the history has for the replayed time, in time order
+	resumeAt       int64    // the start of the first trip that is left to a later pass, or zero
 }
 
 // A report is a change for an alert.
 type report struct {
 	change
-	late  bool
-	ended int64 // the end of a trip that was over before its late start was found; otherwise zero
+	late    bool
+	endedAt int64 // the end of a trip that was over before its late start was found; otherwise zero
 }
 
 // corrections returns the changes that make the history equal to the replay (A1).
 func (t *track) corrections(child string) (changes []change) {
-	if len(t.events)+len(t.recorded) == 0 {
+	if len(t.machine.events)+len(t.recorded) == 0 {
 		return nil
 	}
 	unmatched := map[int64]change{}
@@ -41,7 +41,7 @@ func (t *track) corrections(child string) (changes []change) {
 		unmatched[c.since] = c
 	}
 
-	for _, e := range t.events {
+	for _, e := range t.machine.events {
 		if unmatched[e.since].state != e.state {
 			changes = append(changes, t.describe(child, e))
 		}
@@ -57,22 +57,22 @@ func (t *track) corrections(child string) (changes []change) {
 // news returns what no alert has reported yet: the new trips, and then the present state if the last alert would
 // otherwise give the wrong one. A late trip that is over changes no state; at level 5 there are no such alerts.
 func (t *track) news(child string, now int64, hasPastTrips bool) (reports []report) {
-	toldRaised := t.wasRaised
+	toldRaised := t.machine.wasRaised
 	add := func(c change) {
 		reports = append(reports, report{change: c, late: now-c.since > int64(lateAlert)})
 	}
 
 	for _, i := range t.newTrips() {
-		add(t.describe(child, t.events[i]))
+		add(t.describe(child, t.machine.events[i]))
 		r := &reports[len(reports)-1]
-		if isOver := i+1 < len(t.events); isOver && r.late && hasPastTrips {
-			r.ended = t.events[i+1].since
+		if isOver := i+1 < len(t.machine.events); isOver && r.late && hasPastTrips {
+			r.endedAt = t.machine.events[i+1].since
 		} else {
 			toldRaised = true
 		}
 	}
 
-	if toldRaised != (t.phase == raised) {
+	if toldRaised != (t.machine.phase == raised) {
 		add(t.describePresent(child, now))
 	}
 	return reports
@@ -92,15 +92,15 @@ func (t *track) newTrips() (starts []int) {
 		}
 	}
 
-	for i, e := range t.events {
+	for i, e := range t.machine.events {
 		if e.phase != raised {
 			continue
 		}
 		for len(told) > 0 && told[0].to <= e.since {
 			told = told[1:]
 		}
-		isLast := i+1 == len(t.events)
-		if len(told) > 0 && (isLast || told[0].from < t.events[i+1].since) {
+		isLast := i+1 == len(t.machine.events)
+		if len(told) > 0 && (isLast || told[0].from < t.machine.events[i+1].since) {
 			told = told[1:]
 		} else {
 			starts = append(starts, i)
@@ -112,14 +112,14 @@ func (t *track) newTrips() (starts []int) {
 // describePresent describes the event that has led to the present state. There is no new one if late rows have
 // withdrawn the opposite event.
 func (t *track) describePresent(child string, now int64) change {
-	if n := len(t.events); n > 0 {
-		last := t.events[n-1]
+	if n := len(t.machine.events); n > 0 {
+		last := t.machine.events[n-1]
 		if !slices.ContainsFunc(t.recorded, func(c change) bool { return c.state == last.state }) {
 			return t.describe(child, last)
 		}
 	}
 
-	c := t.describe(child, event{state{t.phase, now}, t.last})
+	c := t.describe(child, event{state{t.machine.phase, now}, t.machine.last})
 	c.reading += " (this corrects the last alert)"
 	return c
 }
@@ -138,20 +138,20 @@ func (t *track) describe(child string, e event) change {
 		reading = "the rows of its trip were deleted"
 	}
 	return change{
-		state:   e.state,
-		alarm:   u.Name,
-		source:  u.Table.String(),
-		child:   child,
-		created: u.Created.UnixNano(),
-		series:  t.label,
-		reading: reading,
-		trend:   u.trend(child, e.since),
+		state:     e.state,
+		alarm:     u.alarm.Name,
+		source:    u.alarm.Table.String(),
+		child:     child,
+		createdAt: u.alarm.Created.UnixNano(),
+		series:    t.label,
+		reading:   reading,
+		trend:     u.trend(child, e.since),
 	}
 }
 
 // isIdle reports whether a new track would do as well in the next pass.
 func (t *track) isIdle() bool {
-	isUnused := t.settled.state == t.rule.initialState()
-	isCalm := t.settled.phase == normal && (t.settled.held == 0 || t.last.at == 0)
+	isUnused := t.machine.settled.state == t.rule.initialState()
+	isCalm := t.machine.settled.phase == normal && (t.machine.settled.heldSince == 0 || t.machine.last.at == 0)
 	return (isUnused || isCalm) && t.chatter.areFull()
 }

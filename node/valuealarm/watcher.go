@@ -36,28 +36,28 @@ const (
 
 // A watcher evaluates the alarms of one table. It belongs to the goroutine of run.
 type watcher struct {
-	*Service
+	service  *Service
 	hasNotes bool // the cluster has level 6, so its vnodes note late rows
 	alarms   []meta.Alarm
 	buckets  map[string]*buckets // limit the urgent alerts of each alarm
 
 	// load sets these fields.
-	table
-	from    int64                        // the start of the next window
-	tracks  map[string]map[string]*track // by child table and alarm; nil if load must run
-	outages []period
-	uptime  period // the current one, up to the end of the last pass
+	table       table
+	windowStart int64                        // the start of the next window
+	tracks      map[string]map[string]*track // by child table and alarm; nil if load must run
+	outages     []period
+	uptime      period // the current one, up to the end of the last pass
 
 	upgradedAt int64 // the end of the last evaluation without notes, or zero
 
-	cursors   map[id.Group]hlc.Timestamp // up to which the notes were read; nil until the first pass
-	checked   int64                      // the same as one time for all vgroups
-	noted     debts                      // for the changes that the vnodes have noted
-	doubted   debts                      // for the time that the notes do not cover
-	owedSince int64                      // the rows that were stored before this time have left no debt
-	hurries   bool                       // the next pass should follow soon
+	cursors      map[id.Group]hlc.Timestamp // up to which the notes were read; nil until the first pass
+	notesReadAt  int64                      // the same as one time for all vgroups
+	noted        debts                      // for the changes that the vnodes have noted
+	doubted      debts                      // for the time that the notes do not cover
+	replayedUpTo int64                      // the rows that were stored before this time have left no debt
+	hurries      bool                       // the next pass should follow soon
 
-	*deliveries
+	deliveries *deliveries
 }
 
 // deliveries is what this host has seen of the senders of a table. It outlasts a load and a change of the table's alarms,
@@ -71,19 +71,19 @@ type deliveries struct {
 
 // run runs passes until ctx ends.
 func (w *watcher) run(ctx context.Context) {
-	w.watching.Add(1)
-	defer w.watching.Add(-1)
-	defer w.forget(w.alarms)
+	w.service.watching.Add(1)
+	defer w.service.watching.Add(-1)
+	defer w.service.forget(w.alarms)
 	for rest := time.Duration(0); loop.Pause(ctx, rest) == nil; {
 		began := time.Now()
 		err := w.runPass(ctx)
 		if err != nil && ctx.Err() == nil {
 			w.tracks = nil // a write may or may not have happened
 			for _, a := range w.alarms {
-				w.report(a, blindSpots{}, err)
+				w.service.report(a, blindSpots{}, err)
 			}
 		}
-		rest = min(max(time.Since(began)*restFactor*time.Duration(w.watching.Load()), minRest), maxRest)
+		rest = min(max(time.Since(began)*restFactor*time.Duration(w.service.watching.Load()), minRest), maxRest)
 		if w.hurries && err == nil {
 			rest = minRest
 		}
@@ -91,7 +91,7 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 func (w *watcher) runPass(ctx context.Context) error {
-	now := w.now()
+	now := w.service.now()
 	interrupted := now < w.uptime.to || now-w.uptime.to >= int64(minOutage)
 	if w.tracks == nil || interrupted {
 		if err := w.load(ctx, now); err != nil {
@@ -99,21 +99,21 @@ func (w *watcher) runPass(ctx context.Context) error {
 		}
 	}
 
-	return w.withReader(ctx, w.table, func(r *reader) error {
-		p := &pass{watcher: w, reader: r, now: now, rules: map[string]*rule{}}
+	return w.service.withReader(ctx, w.table, func(r *reader) error {
+		p := &pass{service: w.service, watcher: w, deliveries: w.deliveries, reader: r, now: now, rules: map[string]*rule{}}
 		return p.run(ctx)
 	})
 }
 
 // load derives the state of w from the history (A3).
 func (w *watcher) load(ctx context.Context, now int64) (err error) {
-	if w.table, err = w.openTable(ctx, w.alarms[0].Table); err != nil {
+	if w.table, err = w.service.openTable(ctx, w.alarms[0].Table); err != nil {
 		return cmp.Or(w.endIfDropped(ctx, err), err)
 	}
-	if err := w.createHistory(ctx); err != nil {
+	if err := w.service.createHistory(ctx); err != nil {
 		return err
 	}
-	if err := w.addColumns(ctx); err != nil {
+	if err := w.service.addColumns(ctx); err != nil {
 		return err
 	}
 	if err := w.loadUptime(ctx, now); err != nil {
@@ -122,7 +122,7 @@ func (w *watcher) load(ctx context.Context, now int64) (err error) {
 
 	w.tracks = map[string]map[string]*track{}
 	w.cursors, w.noted, w.doubted = nil, debts{}, debts{}
-	return w.lastChanges(ctx, sourceIs(w.name), w.from, func(c change) {
+	return w.service.lastChanges(ctx, sourceIs(w.table.name), w.windowStart, func(c change) {
 		if c.phase != normal && slices.ContainsFunc(w.alarms, c.isOf) {
 			w.addTrack(c.child, c.alarm, c.series, c.state)
 		}
@@ -138,7 +138,7 @@ func (w *watcher) endIfDropped(ctx context.Context, cause error) error {
 	}
 
 	for _, a := range w.alarms {
-		if _, err := w.end(ctx, a, gone, "its table was dropped", func(string) bool { return true }); err != nil {
+		if _, err := w.service.end(ctx, a, gone, "its table was dropped", func(string) bool { return true }); err != nil {
 			return err
 		}
 	}
@@ -147,7 +147,7 @@ func (w *watcher) endIfDropped(ctx context.Context, cause error) error {
 
 // loadUptime lets the passes continue where the last watcher has stopped.
 func (w *watcher) loadUptime(ctx context.Context, now int64) error {
-	uptimes, err := w.readUptimes(ctx, w.name, now)
+	uptimes, err := w.service.readUptimes(ctx, w.table.name, now)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 		}
 
 		next.to = min(next.to, now)
-		if next.checked == 0 {
+		if next.replayedUpTo == 0 {
 			w.upgradedAt = next.to
 		}
 		if next.to >= last.to {
@@ -175,7 +175,7 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 		if len(uptimes) > 0 {
 			w.outages = append(w.outages, period{last.to, now})
 		}
-	case w.hasNotes && last.checked == 0: // the old row must stay as it is, because it gives upgradedAt
+	case w.hasNotes && last.replayedUpTo == 0: // the old row must stay as it is, because it gives upgradedAt
 		w.uptime = period{from: max(last.to, last.from+1)}
 	default:
 		w.uptime = last.period
@@ -186,12 +186,12 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 	for _, a := range w.alarms {
 		firstStored = min(firstStored, storedAt(a))
 	}
-	w.checked = min(max(cmp.Or(last.checked, last.to), firstStored), now)
-	w.from = max(w.checked, now-int64(maxCatchUp)) - int64(window)
-	w.from -= w.from % int64(time.Millisecond)
+	w.notesReadAt = min(max(cmp.Or(last.replayedUpTo, last.to), firstStored), now)
+	w.windowStart = max(w.notesReadAt, now-int64(maxCatchUp)) - int64(window)
+	w.windowStart -= w.windowStart % int64(time.Millisecond)
 
-	if w.senders == nil {
-		w.passedAt, w.lateness = max(last.to, firstStored), last.lateness
+	if w.deliveries.senders == nil {
+		w.deliveries.passedAt, w.deliveries.lateness = max(last.to, firstStored), last.lateness
 	}
 	return nil
 }
