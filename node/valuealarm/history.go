@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -103,12 +104,12 @@ type change struct {
 
 	// The tags.
 	alarm, source, child string
-	createdAt            int64 // of the alarm
+	createdAt            instant // of the alarm
 }
 
 // isOf reports whether c is an event of a, and not of a dropped alarm that had the same name.
 func (c change) isOf(a meta.Alarm) bool {
-	return c.alarm == a.Name && c.source == a.Table.String() && c.createdAt == a.Created.UnixNano()
+	return c.alarm == a.Name && c.source == a.Table.String() && c.createdAt == instantOf(a.Created)
 }
 
 func (c change) row() ingest.TableRows {
@@ -134,7 +135,7 @@ func childName(stable string, tags ...string) string {
 func sourceIs(t sql.TableName) string { return "source = " + text(t.String()).SQL() }
 
 // lastChanges visits the last change before t of each alarm and series. filter is a condition on tags, or empty.
-func (s *Service) lastChanges(ctx context.Context, filter string, t int64, visit func(change)) error {
+func (s *Service) lastChanges(ctx context.Context, filter string, t instant, visit func(change)) error {
 	return s.readChanges(ctx, "LAST(ts), LAST(state), LAST(series), LAST(reading), LAST(trend)", filter, fmt.Sprint("ts < ", t), visit)
 }
 
@@ -151,9 +152,9 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 			return
 		}
 		visit(change{
-			state:  state{phase(row[1].Text), row[0].Int},
+			state:  state{phase(row[1].Text), instant(row[0].Int)},
 			series: row[2].Text, reading: row[3].Text, trend: row[4].Text,
-			alarm: row[5].Text, source: row[6].Text, child: row[7].Text, createdAt: row[8].Int,
+			alarm: row[5].Text, source: row[6].Text, child: row[7].Text, createdAt: instant(row[8].Int),
 		})
 	})
 }
@@ -162,8 +163,8 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 // Before level 6, it has only the period.
 type uptime struct {
 	period
-	replayedUpTo int64 // all rows that were stored before this time have been replayed
-	lateness     int64 // see watcher.lateness
+	replayedUpTo instant       // all rows that were stored before this time have been replayed
+	lateness     time.Duration // see watcher.lateness
 }
 
 func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
@@ -177,17 +178,21 @@ func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
 	}
 	if u.replayedUpTo != 0 {
 		row.Columns = append(row.Columns, "checked", "lateness")
-		row.Values = append(row.Values, timestamp(u.replayedUpTo), bigint(u.lateness))
+		row.Values = append(row.Values, timestamp(u.replayedUpTo), bigint(u.lateness.Nanoseconds()))
 	}
 	return row
 }
 
 // readUptimes returns the last uptimes that have begun by now, in ascending order.
-func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now int64) (uptimes []uptime, _ error) {
+func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now instant) (uptimes []uptime, _ error) {
 	statement := fmt.Sprintf("SELECT ts, ended, checked, lateness FROM %s WHERE %s AND ts <= %d ORDER BY ts DESC LIMIT %d",
 		uptimeTable, sourceIs(t), now, maxUptimes)
 	err := s.query(ctx, statement, func(row []sql.Value) {
-		uptimes = append(uptimes, uptime{period{row[0].Int, row[1].Int}, row[2].Int, row[3].Int})
+		uptimes = append(uptimes, uptime{
+			period:       period{instant(row[0].Int), instant(row[1].Int)},
+			replayedUpTo: instant(row[2].Int),
+			lateness:     time.Duration(row[3].Int),
+		})
 	})
 	slices.Reverse(uptimes)
 	return uptimes, err
@@ -214,7 +219,7 @@ func clipped(s string, maxBytes int) sql.Value { return text(sql.Truncate(s, max
 
 func bigint(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
 
-func timestamp(ns int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ns} }
+func timestamp(t instant) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: int64(t)} }
 
 func varchar(name string, length int) sql.Column {
 	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}

@@ -23,9 +23,9 @@ func TestMachine(t *testing.T) {
 		from     state
 		levels   string // pairs of a time and a level; -1 is NULL
 		recorded []state
-		revised  int64
+		revised  instant
 		arrived  []period
-		lateness int64
+		lateness time.Duration
 		want     string
 	}{
 		"one row trips":            {levels: "110 97 111 40", want: "raised 110, cleared 111"},
@@ -74,13 +74,14 @@ func TestMachine(t *testing.T) {
 			m.recall(recorded)
 		}
 		for levels := strings.NewReader(c.levels); levels.Len() > 0; {
-			var at, level int64
+			var at instant
+			var level int64
 			if _, err := fmt.Fscan(levels, &at, &level); err != nil {
 				t.Fatal(err)
 			}
 			m.observe(sampleOf(at, level, c.silent))
 		}
-		m.finish(200, 200-c.lateness)
+		m.finish(200, instant(200).add(-c.lateness))
 
 		var got []string
 		for _, e := range m.events {
@@ -90,7 +91,7 @@ func TestMachine(t *testing.T) {
 	}
 }
 
-func sampleOf(at, level int64, silent bool) sample {
+func sampleOf(at instant, level int64, silent bool) sample {
 	truths := map[bool]truth{false: fails, true: holds}
 	if level < 0 {
 		return sample{at: at}
@@ -108,10 +109,10 @@ func TestShiftedTripIsNoNews(t *testing.T) {
 }
 
 func TestGroupByAge(t *testing.T) {
-	const now = int64(48 * time.Hour)
-	starts := map[string]int64{"slow": now - int64(2*time.Minute), "slower": now - int64(3*time.Minute)}
+	const now = instant(48 * time.Hour)
+	starts := map[string]instant{"slow": now - instant(2*time.Minute), "slower": now - instant(3*time.Minute)}
 	for i := range 30 {
-		starts[fmt.Sprint(i)] = now - int64(24*time.Hour)
+		starts[fmt.Sprint(i)] = now - instant(24*time.Hour)
 	}
 
 	var sizes []int
@@ -123,12 +124,12 @@ func TestGroupByAge(t *testing.T) {
 
 // In each pass, 200 meters send their total of the day again. That is more than a pass can replay.
 func TestResentRowsStarveNoBacklog(t *testing.T) {
-	const midnight, evening = int64(9 * time.Hour), int64(2 * time.Hour)
+	const midnight, evening = instant(9 * time.Hour), instant(2 * time.Hour)
 	const meters, groupsPerPass, backlogPass = 200, 3, 5
 	all := debts{}
 
 	for pass := range backlogPass + 6 { // the meters make 12 groups, so their turn takes four passes
-		now := int64(24*time.Hour + time.Duration(pass)*minRest)
+		now := instant(24*time.Hour + time.Duration(pass)*minRest)
 		for meter := range meters {
 			all.add(fmt.Sprint(meter), midnight, now)
 		}
@@ -136,7 +137,7 @@ func TestResentRowsStarveNoBacklog(t *testing.T) {
 			all.add("backlog", evening, now)
 		}
 
-		starts := map[string]int64{}
+		starts := map[string]instant{}
 		for child, d := range all {
 			starts[child] = d.replayFrom
 		}
@@ -151,14 +152,14 @@ func TestResentRowsStarveNoBacklog(t *testing.T) {
 
 func TestPartsOfBacklogMakeOneMessage(t *testing.T) {
 	part := func(queued time.Duration, state phase) waiting {
-		w := waiting{queuedAt: int64(queued), urgent: true}
+		w := waiting{queuedAt: instant(queued), urgent: true}
 		w.Alarm, w.State, w.Object, w.Lines = "a", string(state), "tank=1", []string{"an event"}
 		return w
 	}
 	parts := []waiting{part(0, past), part(2*minRest, past)}
-	expect.Equal(t, len(nextDue(parts, int64(pastCalmTime))), 0)
-	expect.Equal(t, len(nextDue(parts, int64(pastCalmTime+2*minRest))), 2)
-	expect.Equal(t, nextDue(append(parts, part(2*minRest, raised)), int64(2*minRest))[0].State, "raised", "the present does not wait")
+	expect.Equal(t, len(nextDue(parts, instant(pastCalmTime))), 0)
+	expect.Equal(t, len(nextDue(parts, instant(pastCalmTime+2*minRest))), 2)
+	expect.Equal(t, nextDue(append(parts, part(2*minRest, raised)), instant(2*minRest))[0].State, "raised", "the present does not wait")
 
 	message := combinePast(parts, 30, activeSeries{})
 	expect.Equal(t, message.State+": "+message.Object, "raised: tank=1 (late report of 30 past trips)")
@@ -186,8 +187,8 @@ func TestScopeAndLimits(t *testing.T) {
 }
 
 func TestChatterWaitsButIsNotDropped(t *testing.T) {
-	const now = int64(maxHold)
-	alert := func(alarm string, age int64, urgent bool) waiting {
+	const now = instant(maxHold)
+	alert := func(alarm string, age instant, urgent bool) waiting {
 		w := waiting{queuedAt: now - age, urgent: urgent}
 		w.Alarm = alarm
 		return w
@@ -197,8 +198,8 @@ func TestChatterWaitsButIsNotDropped(t *testing.T) {
 		all  []waiting
 		want int
 	}{
-		"chatter continues":       {[]waiting{alert("a", int64(calmTime), false), a, a}, 0},
-		"it has calmed down":      {[]waiting{alert("a", int64(calmTime), false)}, 1},
+		"chatter continues":       {[]waiting{alert("a", instant(calmTime), false), a, a}, 0},
+		"it has calmed down":      {[]waiting{alert("a", instant(calmTime), false)}, 1},
 		"it has lasted too long":  {[]waiting{alert("a", now, false), a, a, a}, 3},
 		"another alarm is urgent": {[]waiting{a, a, a, urgent}, 1},
 	} {

@@ -147,7 +147,7 @@ func outboxRow(target string, columns []string, values []sql.Value) ingest.Table
 }
 
 // uniqueNow returns an increasing time, because a row replaces another with the same timestamp.
-func (s *Service) uniqueNow() int64 {
+func (s *Service) uniqueNow() instant {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastQueuedAt = max(s.lastQueuedAt+1, s.now())
@@ -157,7 +157,7 @@ func (s *Service) uniqueNow() int64 {
 // A waiting alert is a row of the outbox that has not been sent. Its Trend lacks the console's address.
 type waiting struct {
 	notify.ValueAlert
-	queuedAt int64
+	queuedAt instant
 	urgent   bool
 }
 
@@ -171,7 +171,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	}
 
 	var all []waiting
-	unsent := fmt.Sprintf("FROM %s WHERE target = %s AND ts > %d AND sent = false", outboxTable, text(target).SQL(), now-int64(outboxTime))
+	unsent := fmt.Sprintf("FROM %s WHERE target = %s AND ts > %d AND sent = false", outboxTable, text(target).SQL(), now.add(-outboxTime))
 	if len(except) > 0 {
 		var names []string
 		for _, name := range except {
@@ -181,7 +181,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	}
 	statement := fmt.Sprintf("SELECT ts, urgent, alarm, state, since, series, events, trend %s ORDER BY ts LIMIT %d", unsent, maxWaiting)
 	err := s.query(ctx, statement, func(row []sql.Value) {
-		all = append(all, waiting{queuedAt: row[0].Int, urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
+		all = append(all, waiting{queuedAt: instant(row[0].Int), urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
 			Alarm:  row[2].Text,
 			State:  row[3].Text,
 			Since:  time.Unix(0, row[4].Int),
@@ -249,7 +249,7 @@ func (s *Service) readActive(ctx context.Context, oldest notify.ValueAlert) (act
 
 	// The series that have been active longest come first, except for those that earlier messages have reported.
 	slices.SortFunc(active.starts, func(a, b change) int { return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.series, b.series)) })
-	reportedBefore := oldest.Since.Add(-window).UnixNano()
+	reportedBefore := instantOf(oldest.Since).add(-window)
 	if i := slices.IndexFunc(active.starts, func(c change) bool { return c.since >= reportedBefore }); i > 0 {
 		active.starts = slices.Concat(active.starts[i:], active.starts[:i])
 	}
@@ -267,7 +267,7 @@ func (s *Service) readActive(ctx context.Context, oldest notify.ValueAlert) (act
 // nextDue returns the alerts of one alarm that make up the next message, or nil. all is in time order.
 // The newest alert is never combined with others, so that the last message gives the present state. Those about past
 // trips give no state, and make a message of their own.
-func nextDue(all []waiting, now int64) []waiting {
+func nextDue(all []waiting, now instant) []waiting {
 	type topic struct {
 		alarm  string
 		isPast bool
@@ -286,8 +286,8 @@ func nextDue(all []waiting, now int64) []waiting {
 			calm, hold, isUrgent = pastCalmTime, maxPastHold, false
 		}
 
-		isCalm := now-alerts[len(alerts)-1].queuedAt >= int64(calm)
-		isOverdue := now-oldest.queuedAt >= int64(hold) || len(all) == maxWaiting
+		isCalm := now.sub(alerts[len(alerts)-1].queuedAt) >= calm
+		isOverdue := now.sub(oldest.queuedAt) >= hold || len(all) == maxWaiting
 		switch {
 		case !isUrgent && !isCalm && !isOverdue:
 		case oldest.isPast():
@@ -345,7 +345,7 @@ func combine(alerts []waiting, active activeSeries) notify.ValueAlert {
 	if phase(combined.State) == raised && len(active.starts) > 0 {
 		first := active.starts[0]
 		combined.Object = seriesList(first.series, len(active.starts))
-		combined.Since, combined.Trend = time.Unix(0, first.since), first.trend
+		combined.Since, combined.Trend = first.since.time(), first.trend
 	}
 	heading := fmt.Sprintf("This combines %d alerts. %s has all events; the last are:", len(alerts), historyTable)
 	combined.Lines = slices.Concat(active.lines, []string{"", heading}, lines[max(0, len(lines)-2*maxLines):])

@@ -118,7 +118,7 @@ func (r *reader) futureValues(ctx context.Context, all map[string]*series) (map[
 	}
 
 	// The pass may have begun long ago, so its own time would make punctual rows look early.
-	ahead := where(r.timeCondition(">", r.service.now()+int64(maxLead)))
+	ahead := where(r.timeCondition(">", r.service.now().add(maxLead)))
 	return future, r.eachRow(ctx, find, "LAST(%s)", ahead, func(*series) error { return nil })
 }
 

@@ -53,8 +53,8 @@ func (t *track) isRecorded(p period) bool {
 }
 
 // resumeAt returns the start of the first trip of a series that this pass has postponed, or never.
-func (p *pass) resumeAt(child string) int64 {
-	first := int64(never)
+func (p *pass) resumeAt(child string) instant {
+	first := never
 	for _, t := range p.watcher.tracks[child] {
 		first = min(first, cmp.Or(t.resumeAt, never))
 	}
@@ -66,7 +66,7 @@ func (p *pass) resumeAt(child string) int64 {
 func (p *pass) payPostponed(ctx context.Context, deadline time.Time) {
 	type turn struct {
 		payment
-		from int64
+		from instant
 	}
 	var turns []turn
 	for _, all := range []debts{p.watcher.noted, p.watcher.doubted} {
@@ -86,7 +86,7 @@ func (p *pass) payPostponed(ctx context.Context, deadline time.Time) {
 		}
 		replayed[t.child] = true
 
-		group := seriesGroup{[]string{t.child}, t.from - t.from%int64(time.Millisecond)}
+		group := seriesGroup{[]string{t.child}, t.from.wholeMillis()}
 		if !p.tryReplay(ctx, group, t.of) || time.Now().After(deadline) {
 			return
 		}
@@ -117,7 +117,7 @@ func (p *pass) tryReplay(ctx context.Context, group seriesGroup, all debts) bool
 		d.err = fmt.Errorf("replay the rows of the series %s since %s: %w", label, p.service.formatTime(group.replayFrom), err)
 		d.postponedTo = p.now
 		if len(group.names) == 1 { // in a larger group, another series may be the cause
-			d.postponedTo += int64(retryPause)
+			d.postponedTo = p.now.add(retryPause)
 		}
 		if d.failures >= maxFailures {
 			p.service.Log.Warn("late rows not evaluated; their trips are missing from the history", "table", p.reader.table.name.String(), "err", d.err)

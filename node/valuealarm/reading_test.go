@@ -17,7 +17,7 @@ func TestReadingDescribesTheCause(t *testing.T) {
 	onValues := &rule{reader: r, fields: []int{0, 2}}
 	onSilence := &rule{reader: r, timing: timing{silent: true}}
 	row := sample{
-		at:     time.Date(2026, 3, 1, 8, 0, 0, 0, time.UTC).UnixNano(),
+		at:     instantOf(time.Date(2026, 3, 1, 8, 0, 0, 0, time.UTC)),
 		values: []sql.Value{sql.Bool(true), {Type: sql.TypeFloat, Float: float64(float32(0.2))}},
 	}
 

@@ -11,7 +11,7 @@ import (
 type replay struct {
 	pass     *pass
 	reader   *reader
-	start    int64
+	start    instant
 	previous map[string]map[string]*track // the tracks that it replaces; nil for the window
 }
 
@@ -63,7 +63,7 @@ func (r *replay) trackOf(child string, u *rule) *track {
 		return t
 	}
 	// A FOR that has lost its first rows to KEEP would end later than it did.
-	t.machine.frozenBefore = max(r.pass.revisedAt[child], min(r.pass.keptFrom+u.timing.delay, u.timing.presentAt))
+	t.machine.frozenBefore = max(r.pass.revisedAt[child], min(r.pass.keptFrom.add(u.timing.delay), u.timing.presentAt))
 	t.machine.removedAt = r.pass.removedAt[child]
 	if d := r.pass.watcher.noted[child]; d != nil {
 		for _, a := range d.arrivals {
@@ -103,7 +103,7 @@ func (r *replay) observe(ctx context.Context, b *batch) error {
 
 	var previous *series
 	var tracks []*track
-	var newest int64
+	var newest instant
 	for row, s := range b.series {
 		if s != previous {
 			previous, newest = s, r.pass.newestKnown(s.name)
@@ -156,12 +156,12 @@ func (r *replay) observeRow(t *track, b *batch, row int) {
 // lookBack finds the start of FOR for the series of b whose condition already holds, although no pass has seen it
 // begin. That follows a failover, a backlog or CREATE ALARM.
 func (r *replay) lookBack(ctx context.Context, u *rule, b *batch) error {
-	starts := map[string]int64{}
+	starts := map[string]instant{}
 	for _, row := range u.when.Matches(b.Batch, r.pass.matches) {
 		name, at := b.series[row].name, b.times[row]
 		t := r.pass.watcher.tracks[name][u.alarm.Name]
 		if t.machine.needsHeldSince() && t.machine.heldSince == at && t.knownHeldSince != at && u.timing.delay > 0 && u.timing.due(at) >= u.timing.oldestDue {
-			starts[name] = at - u.timing.delay
+			starts[name] = at.add(-u.timing.delay)
 		}
 	}
 

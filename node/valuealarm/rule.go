@@ -31,7 +31,7 @@ type rule struct {
 	alarm        meta.Alarm
 	timing       timing
 	reader       *reader
-	watchedSince int64 // rows that were stored before this time give only the present state
+	watchedSince instant // rows that were stored before this time give only the present state
 
 	when, until *expr.Expr
 	scope       *expr.Expr // the result of scopeOf, or nil
@@ -57,7 +57,7 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 		return nil, err
 	}
 	u := &rule{alarm: a, reader: r, timed: -1}
-	u.timing = timing{delay: int64(q.For), silent: q.When == nil, appliesFrom: a.Created.UnixNano()}
+	u.timing = timing{delay: q.For, silent: q.When == nil, appliesFrom: instantOf(a.Created)}
 	if a.Replaced {
 		u.timing.appliesFrom = storedAt(a)
 	}
@@ -172,11 +172,11 @@ func addOnce[T comparable](list *[]T, x T) int {
 }
 
 // endedBefore returns the time up to which the last row of a series means that it had ended before the alarm began.
-func (u *rule) endedBefore() int64 {
+func (u *rule) endedBefore() instant {
 	if u.timing.silent {
-		return u.alarm.Created.UnixNano() - max(u.timing.delay, int64(window))
+		return instantOf(u.alarm.Created).add(-max(u.timing.delay, window))
 	}
-	return u.alarm.Created.Add(-endedAfter).UnixNano()
+	return instantOf(u.alarm.Created).add(-endedAfter)
 }
 
 // initialState returns the state of a series without events. It is not watched until it has a row that is recent enough.
@@ -252,7 +252,7 @@ func formatPair(name string, v sql.Value) string {
 
 // trend returns the link to the console's chart of a series around a time, without the host. The console's
 // trends/view.js defines its parameters.
-func (u *rule) trend(child string, at int64) string {
+func (u *rule) trend(child string, at instant) string {
 	var fields []string
 	for _, i := range u.fields {
 		fields = append(fields, u.reader.inputs[i].Name)
@@ -263,7 +263,7 @@ func (u *rule) trend(child string, at int64) string {
 		}
 	}
 
-	t := time.Unix(0, at).UTC()
+	t := at.time().UTC()
 	return "#trends?" + url.Values{
 		"db":         {u.alarm.Table.Database},
 		"table":      {u.alarm.Table.Name},

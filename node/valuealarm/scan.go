@@ -28,7 +28,7 @@ type table struct {
 	name        sql.TableName
 	schema      route.Schema
 	precision   sql.Precision
-	dbCreatedAt int64 // when its database was created
+	dbCreatedAt instant // when its database was created
 }
 
 // A reader reads one table for some rules. It lasts for one pass or statement.
@@ -57,19 +57,19 @@ type series struct {
 	name      string
 	tags      []sql.Value // as in reader.tags
 	values    []sql.Value // as in reader.inputs; the last value of each
-	lastRowAt int64       // the time of its last row; zero if it has none
+	lastRowAt instant     // the time of its last row; zero if it has none
 
-	valueTimes []int64 // as in reader.timed; the time of the last value of each, or zero
-	firstNewAt int64   // the time of its first row that no earlier pass has seen, or zero
+	valueTimes []instant // as in reader.timed; the time of the last value of each, or zero
+	firstNewAt instant   // the time of its first row that no earlier pass has seen, or zero
 }
 
 // A batch holds samples. Those of one series are in time order.
 type batch struct {
 	*expr.Batch
 	series []*series
-	times  []int64
+	times  []instant
 	// valueTimes has series.valueTimes of each row in turn.
-	valueTimes []int64
+	valueTimes []instant
 	// settled means that each sample stands for all rows of its series before the scanned range.
 	settled bool
 }
@@ -101,7 +101,7 @@ func (r *reader) shrink(bytes int64) {
 
 // scan visits the last sample of each series before from, and then its samples from from to to, both inclusive. It returns
 // the series by name. filter is a condition on tags, or empty. No query is open while visit has a settled batch.
-func (r *reader) scan(ctx context.Context, filter string, from, to int64, visit func(*batch) error) (map[string]*series, error) {
+func (r *reader) scan(ctx context.Context, filter string, from, to instant, visit func(*batch) error) (map[string]*series, error) {
 	all, err := r.seriesBefore(ctx, filter, from)
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (b *batch) flush(visit func(*batch) error) error {
 }
 
 // seriesBefore returns the series that pass filter by name, each with its last values before t.
-func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[string]*series, error) {
+func (r *reader) seriesBefore(ctx context.Context, filter string, t instant) (map[string]*series, error) {
 	var tags []string
 	for _, c := range r.tags {
 		tags = append(tags, quoteName(c.Name))
@@ -195,7 +195,7 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[
 func (r *reader) newSeries(tags []sql.Value) *series {
 	s := &series{name: tags[0].Text, tags: tags}
 	s.values = alloc.Make[sql.Value](r.memory, len(r.inputs))
-	s.valueTimes = alloc.Make[int64](r.memory, len(r.timed))
+	s.valueTimes = alloc.Make[instant](r.memory, len(r.timed))
 	for i, in := range r.inputs {
 		if in.tag != noTag {
 			s.values[i] = tags[in.tag]
@@ -216,7 +216,7 @@ func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, whe
 			quoteName(r.table.schema.Columns[0].Name), quoteName(r.inputs[field].Name), r.table.name, where)
 		err := r.service.query(ctx, statement, func(row []sql.Value) {
 			if s := all[row[0].Text]; s != nil && !row[2].IsNull() {
-				s.valueTimes[i] = row[1].Int * int64(r.table.precision.Unit())
+				s.valueTimes[i] = instantIn(r.table.precision, row[1].Int)
 			}
 		})
 		if err != nil {
@@ -239,7 +239,6 @@ func (r *reader) eachRow(ctx context.Context, find func(child string) *series, f
 	}
 
 	var s *series
-	unit := int64(r.table.precision.Unit())
 	statement := fmt.Sprintf("SELECT %s FROM %s %s PARTITION BY tbname", strings.Join(items, ", "), r.table.name, where)
 	return r.service.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
 		names, times, values := &page.Columns[0], &page.Columns[1], page.Columns[2:]
@@ -254,7 +253,7 @@ func (r *reader) eachRow(ctx context.Context, find func(child string) *series, f
 				continue
 			}
 
-			s.lastRowAt = times.Ints[row] * unit
+			s.lastRowAt = instantIn(r.table.precision, times.Ints[row])
 			for i, field := range fields {
 				if values[i].Nulls.Get(row) {
 					continue
@@ -273,8 +272,8 @@ func (r *reader) eachRow(ctx context.Context, find func(child string) *series, f
 }
 
 // timeCondition compares the time of a row with t, which must be a whole number of milliseconds.
-func (r *reader) timeCondition(operator string, t int64) string {
-	return fmt.Sprint(quoteName(r.table.schema.Columns[0].Name), " ", operator, " ", t/int64(r.table.precision.Unit()))
+func (r *reader) timeCondition(operator string, t instant) string {
+	return fmt.Sprint(quoteName(r.table.schema.Columns[0].Name), " ", operator, " ", t.in(r.table.precision))
 }
 
 // generatedName matches the name of a table that was created for a collector's series.

@@ -9,9 +9,9 @@ import (
 
 // TestSenderWaits lists deliveries in seconds. A pass finds each of them 2 s after the previous pass.
 func TestSenderWaits(t *testing.T) {
-	type delivery struct{ oldest, newest, at int64 }
+	type delivery struct{ oldest, newest, at instant }
 	for name, c := range map[string]struct {
-		table      int64
+		table      time.Duration
 		deliveries []delivery
 		want       time.Duration
 	}{
@@ -26,12 +26,12 @@ func TestSenderWaits(t *testing.T) {
 		"after a failover":           {120, []delivery{{0, 1, 120}}, 2 * time.Minute},
 		"punctual in a late table":   {120, []delivery{{9, 9, 10}}, 0},
 	} {
-		const second = int64(time.Second)
-		s := sender{lastLateness: c.table * second, usualLateness: c.table * second}
+		const second = instant(time.Second)
+		s := sender{lastLateness: c.table * time.Second, usualLateness: c.table * time.Second}
 		for _, d := range c.deliveries {
 			s.deliver(d.oldest*second, d.newest*second, period{(d.at - 2) * second, d.at * second})
 		}
 		const now = 1e5 * second
-		expect.Equal(t, time.Duration(now-s.knownUpTo(now)), c.want, name)
+		expect.Equal(t, now.sub(s.knownUpTo(now)), c.want, name)
 	}
 }

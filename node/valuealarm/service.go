@@ -70,7 +70,7 @@ type Service struct {
 	mu           sync.Mutex
 	failures     map[string]string     // why each alarm's last pass has failed, or ""; only for those that this host evaluates
 	spots        map[string]blindSpots // of those alarms
-	lastQueuedAt int64                 // see uniqueNow
+	lastQueuedAt instant               // see uniqueNow
 }
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
@@ -246,10 +246,10 @@ func (s *Service) ending(p phase) phase {
 }
 
 // now returns the cluster's time in whole milliseconds, which every precision can express.
-func (s *Service) now() int64 { return s.Now().Truncate(time.Millisecond).UnixNano() }
+func (s *Service) now() instant { return instantOf(s.Now().Truncate(time.Millisecond)) }
 
-func (s *Service) formatTime(ns int64) string {
-	return time.Unix(0, ns).In(s.Zone).Format("2006-01-02 15:04:05 MST")
+func (s *Service) formatTime(t instant) string {
+	return t.time().In(s.Zone).Format("2006-01-02 15:04:05 MST")
 }
 
 // openTable returns the current schema of a table. After an error, the other fields are set as far as they are known.
@@ -262,7 +262,7 @@ func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, err
 	if err != nil {
 		return t, err
 	}
-	t.precision, t.dbCreatedAt = db.Options.TimeUnit(), db.Created.UnixNano()
+	t.precision, t.dbCreatedAt = db.Options.TimeUnit(), instantOf(db.Created)
 	t.schema, err = s.Router.FetchSchema(ctx, db, route.ShardOf(name.Name, db.Groups), name.Name)
 	return t, err
 }

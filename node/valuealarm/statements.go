@@ -67,7 +67,7 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 	}
 
 	if view.Level.Has(level.Sixth) {
-		a.Stored = time.Unix(0, s.now()).UTC()
+		a.Stored = s.now().time().UTC()
 		a.Restored = q.IfNotExists && q.Since != "" // tnode restore sends both
 	}
 	if err := s.exec(ctx, c, command.CreateAlarm{Alarm: a, Account: s.limitedAccount(c.Session), OrReplace: q.OrReplace}); err != nil {
@@ -111,12 +111,12 @@ func (s *Service) definition(caller access.Session, q sql.CreateAlarm) (meta.Ala
 		if err != nil {
 			return meta.Alarm{}, err
 		}
-		created = min(since, created)
+		created = min(instant(since), created)
 	}
 
 	q.Table.Database = caller.DatabaseOf(q.Table)
 	q.IfNotExists, q.OrReplace, q.Since = false, false, ""
-	a := meta.Alarm{Name: q.Name, Table: q.Table, Created: time.Unix(0, created).UTC(), Text: meta.SQL(q.String())}
+	a := meta.Alarm{Name: q.Name, Table: q.Table, Created: created.time().UTC(), Text: meta.SQL(q.String())}
 	if len(a.Text) > sql.MaxAlarmBytes {
 		return a, invalid("CREATE ALARM has %d bytes, at most %d: split it into several alarms", len(a.Text), sql.MaxAlarmBytes)
 	}
@@ -144,7 +144,7 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 			return err
 		}
 
-		all, err := r.seriesBefore(ctx, "", s.now()+int64(time.Millisecond))
+		all, err := r.seriesBefore(ctx, "", s.now().add(time.Millisecond))
 		if err != nil {
 			return err
 		}
@@ -230,7 +230,7 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 		state:     state{retired, s.now()},
 		alarm:     a.Name,
 		source:    a.Table.String(),
-		createdAt: a.Created.UnixNano(),
+		createdAt: instantOf(a.Created),
 		reading:   reason,
 	}
 	for child, label := range labels {
@@ -285,7 +285,7 @@ func (s *Service) eachRaised(ctx context.Context, filter string, visit func(chan
 	if _, exists := s.Host.View().Database(meta.AlarmDatabase); !exists {
 		return nil
 	}
-	return s.lastChanges(ctx, filter, s.now()+int64(window), func(c change) { // another host's clock may be ahead
+	return s.lastChanges(ctx, filter, s.now().add(window), func(c change) { // another host's clock may be ahead
 		if c.phase == raised {
 			visit(c)
 		}
@@ -355,7 +355,7 @@ func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*qu
 				status = "ready"
 			}
 			list.AddRow(text(name), text(status), text(cmp.Or(failures[name], spots[name].Reason)), text(string(a.Text)),
-				text(a.Table.Database), text(a.Table.Name), text(limits), listedTime(a.Created.UnixNano()),
+				text(a.Table.Database), text(a.Table.Name), text(limits), listedTime(instantOf(a.Created)),
 				bigint(int64(spots[name].Series)), text(terms), bigint(int64(spots[name].Future)))
 		}
 		return list, nil
@@ -466,4 +466,6 @@ func timeColumn(name string) sql.Column {
 }
 
 // listedTime returns a value for timeColumn. Lists have times in milliseconds.
-func listedTime(ns int64) sql.Value { return timestamp(ns / int64(time.Millisecond)) }
+func listedTime(t instant) sql.Value {
+	return sql.Value{Type: sql.TypeTimestamp, Int: t.in(sql.Millisecond)}
+}

@@ -18,17 +18,17 @@ type track struct {
 
 	// These fields belong to the current pass.
 	rule           *rule
-	knownHeldSince int64    // position.held at the end of the previous pass's settled time; zero if it was raised then
+	knownHeldSince instant  // position.held at the end of the previous pass's settled time; zero if it was raised then
 	isOut          bool     // the tags of the series rule the condition out
 	recorded       []change // what the history has for the replayed time, in time order
-	resumeAt       int64    // the start of the first trip that is left to a later pass, or zero
+	resumeAt       instant  // the start of the first trip that is left to a later pass, or zero
 }
 
 // A report is a change for an alert.
 type report struct {
 	change
 	late    bool
-	endedAt int64 // the end of a trip that was over before its late start was found; otherwise zero
+	endedAt instant // the end of a trip that was over before its late start was found; otherwise zero
 }
 
 // corrections returns the changes that make the history equal to the replay (A1).
@@ -36,7 +36,7 @@ func (t *track) corrections(child string) (changes []change) {
 	if len(t.machine.events)+len(t.recorded) == 0 {
 		return nil
 	}
-	unmatched := map[int64]change{}
+	unmatched := map[instant]change{}
 	for _, c := range t.recorded {
 		unmatched[c.since] = c
 	}
@@ -56,10 +56,10 @@ func (t *track) corrections(child string) (changes []change) {
 
 // news returns what no alert has reported yet: the new trips, and then the present state if the last alert would
 // otherwise give the wrong one. A late trip that is over changes no state; at level 5 there are no such alerts.
-func (t *track) news(child string, now int64, hasPastTrips bool) (reports []report) {
+func (t *track) news(child string, now instant, hasPastTrips bool) (reports []report) {
 	toldRaised := t.machine.wasRaised
 	add := func(c change) {
-		reports = append(reports, report{change: c, late: now-c.since > int64(lateAlert)})
+		reports = append(reports, report{change: c, late: now.sub(c.since) > lateAlert})
 	}
 
 	for _, i := range t.newTrips() {
@@ -111,7 +111,7 @@ func (t *track) newTrips() (starts []int) {
 
 // describePresent describes the event that has led to the present state. There is no new one if late rows have
 // withdrawn the opposite event.
-func (t *track) describePresent(child string, now int64) change {
+func (t *track) describePresent(child string, now instant) change {
 	if n := len(t.machine.events); n > 0 {
 		last := t.machine.events[n-1]
 		if !slices.ContainsFunc(t.recorded, func(c change) bool { return c.state == last.state }) {
@@ -142,7 +142,7 @@ func (t *track) describe(child string, e event) change {
 		alarm:     u.alarm.Name,
 		source:    u.alarm.Table.String(),
 		child:     child,
-		createdAt: u.alarm.Created.UnixNano(),
+		createdAt: instantOf(u.alarm.Created),
 		series:    t.label,
 		reading:   reading,
 		trend:     u.trend(child, e.since),

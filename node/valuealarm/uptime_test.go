@@ -30,7 +30,7 @@ func TestUptimesShareWrites(t *testing.T) {
 
 		for i := range time.Minute / minRest * tables {
 			name := sql.TableName{Database: "d", Name: fmt.Sprint("t", int(i%tables))}
-			if err := q.add(name, uptime{period: period{1, time.Now().UnixNano()}}); err != nil {
+			if err := q.add(name, uptime{period: period{1, instantOf(time.Now())}}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(minRest / tables)

@@ -43,18 +43,18 @@ type watcher struct {
 
 	// load sets these fields.
 	table       table
-	windowStart int64                        // the start of the next window
+	windowStart instant                      // the start of the next window
 	tracks      map[string]map[string]*track // by child table and alarm; nil if load must run
 	outages     []period
 	uptime      period // the current one, up to the end of the last pass
 
-	upgradedAt int64 // the end of the last evaluation without notes, or zero
+	upgradedAt instant // the end of the last evaluation without notes, or zero
 
 	cursors      map[id.Group]hlc.Timestamp // up to which the notes were read; nil until the first pass
-	notesReadAt  int64                      // the same as one time for all vgroups
+	notesReadAt  instant                    // the same as one time for all vgroups
 	noted        debts                      // for the changes that the vnodes have noted
 	doubted      debts                      // for the time that the notes do not cover
-	replayedUpTo int64                      // the rows that were stored before this time have left no debt
+	replayedUpTo instant                    // the rows that were stored before this time have left no debt
 	hurries      bool                       // the next pass should follow soon
 
 	deliveries *deliveries
@@ -64,9 +64,9 @@ type watcher struct {
 // but not a failover. It belongs to the table's running watcher.
 type deliveries struct {
 	senders        map[string]*sender // by child table; nil until the first pass
-	passedAt       int64              // the time of the last pass
-	lateness       int64              // of the table; it stands in for that of a sender without deliveries
-	measuringSince int64              // the time of the first pass
+	passedAt       instant            // the time of the last pass
+	lateness       time.Duration      // of the table; it stands in for that of a sender without deliveries
+	measuringSince instant            // the time of the first pass
 }
 
 // run runs passes until ctx ends.
@@ -92,7 +92,7 @@ func (w *watcher) run(ctx context.Context) {
 
 func (w *watcher) runPass(ctx context.Context) error {
 	now := w.service.now()
-	interrupted := now < w.uptime.to || now-w.uptime.to >= int64(minOutage)
+	interrupted := now < w.uptime.to || now.sub(w.uptime.to) >= minOutage
 	if w.tracks == nil || interrupted {
 		if err := w.load(ctx, now); err != nil {
 			return err
@@ -106,7 +106,7 @@ func (w *watcher) runPass(ctx context.Context) error {
 }
 
 // load derives the state of w from the history (A3).
-func (w *watcher) load(ctx context.Context, now int64) (err error) {
+func (w *watcher) load(ctx context.Context, now instant) (err error) {
 	if w.table, err = w.service.openTable(ctx, w.alarms[0].Table); err != nil {
 		return cmp.Or(w.endIfDropped(ctx, err), err)
 	}
@@ -146,7 +146,7 @@ func (w *watcher) endIfDropped(ctx context.Context, cause error) error {
 }
 
 // loadUptime lets the passes continue where the last watcher has stopped.
-func (w *watcher) loadUptime(ctx context.Context, now int64) error {
+func (w *watcher) loadUptime(ctx context.Context, now instant) error {
 	uptimes, err := w.service.readUptimes(ctx, w.table.name, now)
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 	}
 
 	switch {
-	case now-last.to >= int64(minOutage):
+	case now.sub(last.to) >= minOutage:
 		w.uptime = period{from: now}
 		if len(uptimes) > 0 {
 			w.outages = append(w.outages, period{last.to, now})
@@ -187,8 +187,7 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 		firstStored = min(firstStored, storedAt(a))
 	}
 	w.notesReadAt = min(max(cmp.Or(last.replayedUpTo, last.to), firstStored), now)
-	w.windowStart = max(w.notesReadAt, now-int64(maxCatchUp)) - int64(window)
-	w.windowStart -= w.windowStart % int64(time.Millisecond)
+	w.windowStart = max(w.notesReadAt, now.add(-maxCatchUp)).add(-window).wholeMillis()
 
 	if w.deliveries.senders == nil {
 		w.deliveries.passedAt, w.deliveries.lateness = max(last.to, firstStored), last.lateness
@@ -197,11 +196,11 @@ func (w *watcher) loadUptime(ctx context.Context, now int64) error {
 }
 
 // storedAt returns when the present definition of an alarm was stored, as far as that is known.
-func storedAt(a meta.Alarm) int64 {
+func storedAt(a meta.Alarm) instant {
 	if a.Stored.IsZero() {
-		return a.Created.UnixNano()
+		return instantOf(a.Created)
 	}
-	return a.Stored.UnixNano()
+	return instantOf(a.Stored)
 }
 
 func (w *watcher) addTrack(child, alarm, label string, start state) *track {
