@@ -120,7 +120,8 @@ func (p *pass) tryReplay(ctx context.Context, group seriesGroup, all debts) bool
 			d.postponedTo = p.now.add(retryPause)
 		}
 		if d.failures >= maxFailures {
-			p.service.Log.Warn("late rows not evaluated; their trips are missing from the history", "table", p.reader.table.name.String(), "err", d.err)
+			p.service.Log.Warn("late rows not evaluated; their trips are missing from the history",
+				"table", p.reader.table.name.String(), "err", d.err)
 			delete(all, child)
 		}
 	}

@@ -45,43 +45,54 @@ func (r *replay) recall(c change) {
 
 // trackOf returns a track, and creates it if necessary.
 func (r *replay) trackOf(child string, u *rule) *track {
-	if t := r.pass.watcher.tracks[child][u.alarm.Name]; t != nil {
+	w, name := r.pass.watcher, u.alarm.Name
+	if t := w.tracks[child][name]; t != nil {
 		return t
 	}
 
-	t := r.pass.watcher.addTrack(child, u.alarm.Name, "", u.initialState())
-	old := r.previous[child][u.alarm.Name]
-	if old != nil {
-		t.label, t.chatter = old.label, old.chatter
-	}
+	t := w.addTrack(child, name, "", u.initialState())
 	r.rewind(t, u)
-	if old != nil && old.knownHeldSince < r.start { // no row before from has changed, so this saves lookBack
-		t.machine.heldSince, t.knownHeldSince = old.knownHeldSince, old.knownHeldSince
-	}
-
 	if r.previous == nil {
 		return t
 	}
+
+	if old := r.previous[child][name]; old != nil {
+		t.label, t.chatter = old.label, old.chatter
+		if old.knownHeldSince < r.start { // no row before r.start has changed, so this saves lookBack
+			t.machine.heldSince, t.knownHeldSince = old.knownHeldSince, old.knownHeldSince
+		}
+	}
+	r.limitChanges(&t.machine, child, u)
+	return t
+}
+
+// limitChanges tells the machine for a debt which events of its series it may change (A2).
+func (r *replay) limitChanges(m *machine, child string, u *rule) {
+	p := r.pass
+
 	// A FOR that has lost its first rows to KEEP would end later than it did.
-	t.machine.frozenBefore = max(r.pass.revisedAt[child], min(r.pass.keptFrom.add(u.timing.delay), u.timing.presentAt))
-	t.machine.removedAt = r.pass.removedAt[child]
-	if d := r.pass.watcher.noted[child]; d != nil {
+	completeFrom := min(p.keptFrom.add(u.timing.delay), u.timing.presentAt)
+	m.frozenBefore = max(p.revisedAt[child], completeFrom)
+	m.removedAt = p.removedAt[child]
+
+	if d := p.watcher.noted[child]; d != nil {
 		for _, a := range d.arrivals {
 			if a.storedAt > u.watchedSince {
-				t.machine.arrived = append(t.machine.arrived, a.rows)
+				m.arrived = append(m.arrived, a.rows)
 			}
 		}
 	}
-	return t
 }
 
 // rewind resets a track to its settled position.
 func (r *replay) rewind(t *track, u *rule) {
-	if t.machine.settled.phase == raised { // lookBack skips most raised series, so the FOR may have begun before held
-		t.machine.settled.heldSince = 0
+	settled := t.machine.settled
+	if settled.phase == raised { // lookBack skips most raised series, so the FOR may have begun before heldSince
+		settled.heldSince = 0
 	}
-	t.machine = newMachine(&u.timing, t.machine.settled, r.start-1)
-	t.rule, t.knownHeldSince = u, t.machine.heldSince
+
+	t.machine = newMachine(&u.timing, settled, r.start-1)
+	t.rule, t.knownHeldSince = u, settled.heldSince
 	t.isOut, t.recorded, t.resumeAt = false, nil, 0
 	r.reader.memory.Charge(trackBytes)
 }
@@ -130,58 +141,70 @@ func (r *replay) observe(ctx context.Context, b *batch) error {
 	return nil
 }
 
+// observeRow feeds one row to the machine of a track.
 func (r *replay) observeRow(t *track, b *batch, row int) {
+	m := &t.machine
 	s, isOut := t.rule.sample(b, row)
 	t.isOut = isOut
 
 	// A series that still sends rows has not ended, however old the value that SILENT watches is.
-	isIgnored := t.machine.state == t.rule.initialState() && s.at != 0 && s.at <= t.machine.since
-	if isIgnored && b.times[row] > t.machine.since {
-		t.machine.since = s.at - 1
-	} else if s.at == t.machine.last.at { // the row lacks the field that SILENT watches
+	isIgnored := m.state == t.rule.initialState() && s.at != 0 && s.at <= m.since
+	if isIgnored && b.times[row] > m.since {
+		m.since = s.at - 1
+	} else if s.at == m.last.at { // the row lacks the field that SILENT watches
 		return
 	}
-	if b.series[row].firstNewAt == s.at { // punctual rows have no notes, but lie in the window
-		t.machine.arrived = append(t.machine.arrived, period{max(s.at, t.machine.timing.frozenBefore, r.pass.watcher.windowStart), r.pass.now})
+
+	// Punctual rows have no notes, but count as arrived too. They lie in the window.
+	if b.series[row].firstNewAt == s.at {
+		from := max(s.at, m.timing.frozenBefore, r.pass.watcher.windowStart)
+		m.arrived = append(m.arrived, period{from, r.pass.now})
 	}
 
-	known := len(t.machine.events)
-	t.machine.observe(s)
-	if len(t.machine.events) > known {
-		r.reader.memory.Charge(int64(len(t.machine.events)-known) * eventBytes)
+	known := len(m.events)
+	m.observe(s)
+	if len(m.events) > known {
+		r.reader.memory.Charge(int64(len(m.events)-known) * eventBytes)
 		r.pass.postponeTrips(t, known)
 	}
 }
 
 // lookBack finds the start of FOR for the series of b whose condition already holds, although no pass has seen it
-// begin. That follows a failover, a backlog or CREATE ALARM.
+// begin. That follows a failover, a backlog or CREATE ALARM. b has the last sample of each series before r.start.
 func (r *replay) lookBack(ctx context.Context, u *rule, b *batch) error {
+	trackOf := func(child string) *track { return r.pass.watcher.tracks[child][u.alarm.Name] }
+
+	// If WHEN has held for a whole FOR before that sample, it does not matter for how much longer.
 	starts := map[string]instant{}
 	for _, row := range u.when.Matches(b.Batch, r.pass.matches) {
-		name, at := b.series[row].name, b.times[row]
-		t := r.pass.watcher.tracks[name][u.alarm.Name]
-		if t.machine.needsHeldSince() && t.machine.heldSince == at && t.knownHeldSince != at && u.timing.delay > 0 && u.timing.due(at) >= u.timing.oldestDue {
-			starts[name] = at.add(-u.timing.delay)
+		child, at := b.series[row].name, b.times[row]
+		t := trackOf(child)
+		isGuessed := t.machine.heldSince == at && t.knownHeldSince != at
+		matters := t.machine.needsHeldSince() && u.timing.delay > 0 && u.timing.due(at) >= u.timing.oldestDue
+		if isGuessed && matters {
+			starts[child] = at.add(-u.timing.delay)
 		}
 	}
 
-	for _, group := range groupByAge(starts, r.start) {
-		for _, name := range group.names {
-			r.pass.watcher.tracks[name][u.alarm.Name].machine.heldSince = 0
-		}
-		_, err := r.reader.scan(ctx, isIn("tbname", group.names), group.replayFrom, r.start, func(older *batch) error {
-			when := u.when.Eval(older.Batch)
-			for row, s := range older.series {
-				t, at := r.pass.watcher.tracks[s.name][u.alarm.Name], older.times[row]
-				mayBeRetired := t.machine.phase != raised && t.machine.phase != gone
-				isCurrent := !mayBeRetired || at > t.machine.since || at == t.machine.last.at // FOR starts again after CLEAR ALARM
-				if isCurrent && at < r.start {
-					t.machine.hold(at, truthAt(when, row))
-				}
+	holdAgain := func(older *batch) error {
+		when := u.when.Eval(older.Batch)
+		for row, s := range older.series {
+			m, at := &trackOf(s.name).machine, older.times[row]
+
+			// FOR starts again after CLEAR ALARM. A row has then already turned the phase retired into normal.
+			mayBeRetired := m.phase != raised && m.phase != gone
+			isCurrent := !mayBeRetired || at > m.since || at == m.last.at
+			if isCurrent && at < r.start {
+				m.hold(at, truthAt(when, row))
 			}
-			return nil
-		})
-		if err != nil {
+		}
+		return nil
+	}
+	for _, group := range groupByAge(starts, r.start) {
+		for _, child := range group.names {
+			trackOf(child).machine.heldSince = 0
+		}
+		if _, err := r.reader.scan(ctx, isIn("tbname", group.names), group.replayFrom, r.start, holdAgain); err != nil {
 			return err
 		}
 	}

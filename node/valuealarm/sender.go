@@ -40,7 +40,7 @@ func (s *sender) deliver(oldest, newest instant, passes period) {
 	s.newestRowAt, s.newestAge, s.lastLateness, s.measured = newest, age, lateness, true
 }
 
-// clock returns the time up to which the rows of the series have probably arrived by now.
+// knownUpTo returns the time up to which the rows of the series have probably arrived by now.
 func (s *sender) knownUpTo(now instant) instant {
 	return max(s.newestRowAt, now.add(-min(s.usualLateness, s.newestAge+maxBatching)))
 }

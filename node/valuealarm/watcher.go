@@ -20,7 +20,8 @@ import (
 const (
 	// window is how far back each pass replays all series: the age at which the vnodes note a row as late, and a margin
 	// for their clocks.
-	window = apply.LateAfter + 15*time.Second
+	window      = apply.LateAfter + clockMargin
+	clockMargin = 15 * time.Second
 	// maxCatchUp bounds the window after a time in which no host has evaluated. The rest becomes a debt.
 	maxCatchUp = 10 * time.Minute
 
