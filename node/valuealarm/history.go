@@ -163,8 +163,8 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 // Before level 6, it has only the period.
 type uptime struct {
 	period
-	replayedUpTo instant       // all rows that were stored before this time have been replayed
-	lateness     time.Duration // see watcher.lateness
+	replayedUpTo instant       // all rows that were stored before this time have been replayed; the column checked
+	lateness     time.Duration // see deliveries.lateness
 }
 
 func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {

@@ -9,10 +9,14 @@ import (
 
 // A replay reads some series of a pass from one time on. Each pass has one for the window, and one for each group of debts.
 type replay struct {
-	pass     *pass
-	reader   *reader
-	start    instant
-	previous map[string]map[string]*track // the tracks that it replaces; nil for the window
+	pass   *pass
+	reader *reader // that of the pass
+
+	// start is the time from which rows and events are read one by one: watcher.windowStart, or the start of the debts.
+	// Invariant: it is a whole number of milliseconds.
+	start instant
+	// previous has the tracks that the replay of debts replaces, by child table and alarm. It is nil for the window.
+	previous map[string]map[string]*track
 }
 
 // run replays the series that both filters select, in the history and in the table.
@@ -112,6 +116,7 @@ func (r *replay) observe(ctx context.Context, b *batch) error {
 		u.results = results{} // of the previous batch
 	}
 
+	// Each track gets all rows of its series, also those for which WHEN fails.
 	var previous *series
 	var tracks []*track
 	var newest instant

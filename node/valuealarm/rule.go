@@ -31,7 +31,7 @@ type rule struct {
 	alarm        meta.Alarm
 	timing       timing
 	reader       *reader
-	watchedSince instant // rows that were stored before this time give only the present state
+	watchedSince instant // rows that were stored before this time give only the present state; see times.go
 
 	when, until *expr.Expr
 	scope       *expr.Expr // the result of scopeOf, or nil

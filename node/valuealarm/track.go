@@ -16,12 +16,16 @@ type track struct {
 	label   string  // of the series, as the history last had it
 	chatter buckets // limits its urgent alerts
 
-	// These fields belong to the current pass.
-	rule           *rule
-	knownHeldSince instant  // position.held at the end of the previous pass's settled time; zero if it was raised then
-	isOut          bool     // the tags of the series rule the condition out
-	recorded       []change // what the history has for the replayed time, in time order
-	resumeAt       instant  // the start of the first trip that is left to a later pass, or zero
+	// The other fields belong to the current replay. replay.rewind resets them.
+	rule *rule
+	// knownHeldSince is position.heldSince at the start of the replay, as an earlier pass has found it. It is zero if
+	// WHEN did not hold then, or if that is not known. A known start saves replay.lookBack.
+	knownHeldSince instant
+	// recorded is what the history has for the replayed time, without the withdrawn events.
+	// Invariant: it is in time order, and after machine.floor.
+	recorded []change
+	isOut    bool    // the tags of the series rule the condition out
+	resumeAt instant // the start of the first trip that is left to a later pass, or zero
 }
 
 // A report is a change for an alert.
@@ -124,6 +128,7 @@ func (t *track) describePresent(child string, now instant) change {
 	return c
 }
 
+// describe returns the row of the history for an event.
 func (t *track) describe(child string, e event) change {
 	u := t.rule
 	if s := u.reader.series[child]; s != nil {

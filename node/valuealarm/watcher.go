@@ -37,28 +37,38 @@ const (
 
 // A watcher evaluates the alarms of one table. It belongs to the goroutine of run.
 type watcher struct {
-	service  *Service
-	hasNotes bool // the cluster has level 6, so its vnodes note late rows
-	alarms   []meta.Alarm
-	buckets  map[string]*buckets // limit the urgent alerts of each alarm
-
-	// load sets these fields.
-	table       table
-	windowStart instant                      // the start of the next window
-	tracks      map[string]map[string]*track // by child table and alarm; nil if load must run
-	outages     []period
-	uptime      period // the current one, up to the end of the last pass
-
-	upgradedAt instant // the end of the last evaluation without notes, or zero
-
-	cursors      map[id.Group]hlc.Timestamp // up to which the notes were read; nil until the first pass
-	notesReadAt  instant                    // the same as one time for all vgroups
-	noted        debts                      // for the changes that the vnodes have noted
-	doubted      debts                      // for the time that the notes do not cover
-	replayedUpTo instant                    // the rows that were stored before this time have left no debt
-	hurries      bool                       // the next pass should follow soon
-
+	service    *Service
+	alarms     []meta.Alarm        // all have the same table; a change starts a new watcher
+	hasNotes   bool                // the cluster has level 6, so its vnodes note late rows
+	buckets    map[string]*buckets // limit the urgent alerts of each alarm, by name
 	deliveries *deliveries
+	hurries    bool // the next pass should follow soon
+
+	// The other fields are a cache, which load derives from the database alarm_log (A3).
+	table table
+
+	// windowStart is the time from which the next pass replays all series.
+	// Invariant: it is a whole number of milliseconds, and only load moves it back.
+	windowStart instant
+	// tracks is indexed by child table and alarm. It is nil if load must run.
+	// Invariant: between passes, each series that is raised just before windowStart has a track, whose settled state says so.
+	tracks map[string]map[string]*track
+
+	uptime     period   // the current time without an outage, up to the end of the last pass
+	outages    []period // the gaps between the stored uptimes, in ascending order
+	upgradedAt instant  // the end of the last evaluation without notes, or zero
+
+	// cursors says up to which entry the notes of each vgroup have been read. It is nil until the first pass.
+	cursors map[id.Group]hlc.Timestamp
+	// notesReadAt is the start of the last pass, or after load the stored replayedUpTo. It stands in for a missing cursor.
+	// Invariant: each late row that was stored before this time has been replayed, or is covered by a debt.
+	notesReadAt instant
+	// noted has the debts for the changes that the vnodes have noted. doubted has those for the time that the notes do
+	// not cover. They are many and seldom change an event, so they are paid after the noted ones. A series can be in both.
+	noted, doubted debts
+	// replayedUpTo is the time before which all stored rows have been replayed. The table uptime keeps it for the next watcher.
+	// Invariant: after a pass, it is the minimum of notesReadAt and the aroseAfter of all debts.
+	replayedUpTo instant
 }
 
 // deliveries is what this host has seen of the senders of a table. It outlasts a load and a change of the table's alarms,
@@ -91,6 +101,7 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
+// runPass runs one pass. After a pause or a step back of the clock, another host may have evaluated, so it loads first.
 func (w *watcher) runPass(ctx context.Context) error {
 	now := w.service.now()
 	interrupted := now < w.uptime.to || now.sub(w.uptime.to) >= minOutage
@@ -204,6 +215,7 @@ func storedAt(a meta.Alarm) instant {
 	return instantOf(a.Stored)
 }
 
+// addTrack adds a track that has only its settled state. replay.rewind completes it.
 func (w *watcher) addTrack(child, alarm, label string, start state) *track {
 	if w.tracks[child] == nil {
 		w.tracks[child] = map[string]*track{}
