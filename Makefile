@@ -128,9 +128,9 @@ CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go'
 # Those of them whose tests -short changes. Fuzz tests only run fewer mutations; see "make fuzz".
 SHORTENED = $$(git grep -lE 'testing\.Short|support/sample"' -- '*_test.go' ':!test' | xargs dirname | sort -ur | sed 's|^|./|')
 # "make check" leaves those out of "make test", because "make test-long" then runs them whole.
-QUICK = $(if $(EXCEPT_SHORTENED),$(call without,$(PRODUCT),$(SHORTENED)),$(SLOWEST) $(PRODUCT))
+QUICK = $(if $(EXCEPT_SHORTENED),$(call without,$(SLOWEST) $(PRODUCT),$(SHORTENED)),$(SLOWEST) $(PRODUCT))
 # These start first, so that none of them runs alone at the end.
-SLOWEST = ./node ./node/rollup/hosttest ./node/pipes/hosttest ./node/query/hosttest ./node/query ./vnode
+SLOWEST = ./node/valuealarm/hosttest ./node ./node/rollup/hosttest ./node/pipes/hosttest ./node/query/hosttest ./node/query ./vnode
 # "make check" runs these under the race detector: the log, the quorum, the replicas, and whole clusters.
 CORE = ./node ./vnode ./node/host ./vnode/store ./consensus ./consensus/peer ./internal/wal ./arbitrator ./mnode ./replication
 # This lists the packages of the first argument that the second one lacks.

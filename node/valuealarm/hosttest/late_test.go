@@ -139,6 +139,7 @@ func TestOnlyArrivingRowsChangeThePast(t *testing.T) {
 
 // A restore brings back only the rows of its backup. The later ones were lost, which disproves no event.
 func TestRecreationKeepsThePast(t *testing.T) {
+	t.Parallel()
 	for _, dropped := range []string{"DATABASE plant", "STABLE plant.tanks", "TABLE plant.t"} {
 		t.Run(dropped, func(t *testing.T) {
 			s := startSite(t, 1)

@@ -46,6 +46,7 @@ func TestOnlyGoodValuesClear(t *testing.T) {
 
 // An OR with a missing side holds or is unknown, but never fails.
 func TestAlarmClearsWithoutOtherInputs(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct{ condition, want string }{
 		"a field":       {"t1 > 8 OR t2 > 8", "raised 50m0s, cleared 40m0s, raised 20m0s, cleared now"},
 		"a tag":         {"t1 > hi OR t1 < lo", "raised 50m0s, cleared 40m0s, raised 20m0s, cleared now"},
@@ -101,6 +102,7 @@ func TestDroppedSeriesIsGone(t *testing.T) {
 }
 
 func TestDroppedTableIsGone(t *testing.T) {
+	t.Parallel()
 	for _, dropped := range []string{"DATABASE plant", "STABLE plant.tanks"} {
 		t.Run(dropped, func(t *testing.T) {
 			s := startSite(t, 1)

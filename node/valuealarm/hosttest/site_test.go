@@ -21,9 +21,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
-// TestMain runs many tests at once unless the command line says otherwise, because they mostly wait for passes.
+// TestMain runs many tests at once, whatever the command line says, because they mostly wait for passes. With all at once,
+// the hosts would not start in time on a busy machine.
 func TestMain(m *testing.M) {
-	if err := flag.Set("test.parallel", "8"); err != nil {
+	flag.Parse()
+	if err := flag.Set("test.parallel", "16"); err != nil {
 		panic(err)
 	}
 	os.Exit(m.Run())

@@ -8,6 +8,7 @@ import (
 
 // The rows that come back say that the tank has been full all the time.
 func TestUndoDoesNotClear(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		fullFor      time.Duration
 		remove, undo string
