@@ -128,9 +128,7 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 
 	// The feed may overwrite the only evidence that a disk has lost committed entries, so the leader gets it first (R58).
 	if rep.commitUnconfirmedBy(f) {
-		m.send(rep.Cluster, from, peer.Message{
-			Kind: peer.KindPosition, Group: msg.Group, From: msg.To, To: msg.From, Term: rep.CommitTerm, Index: rep.Commit,
-		})
+		m.send(rep.Cluster, from, rep.committedPosition(msg))
 	}
 
 	pulse := f.Term == rep.Term && f.BaseCommitted && f.Last == f.Base && !f.Lease // no commit waits for it
@@ -171,6 +169,17 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 		return
 	}
 	m.respond(rep, from, answer)
+
+	// A leader that keeps its data quorum drops a later term, and has this record replaced (R59). It needs the
+	// evidence too. That follows the answer, which makes a leader of release 0.6.0 step down and ignore it.
+	if f.Term < rep.Term && rep.Commit > 0 {
+		m.respond(rep, from, rep.committedPosition(msg))
+	}
+}
+
+// committedPosition returns the message that tells the sender of feed the record's last committed entry.
+func (r *replica) committedPosition(feed *peer.Message) peer.Message {
+	return peer.Message{Kind: peer.KindPosition, Group: feed.Group, From: feed.To, To: feed.From, Term: r.CommitTerm, Index: r.Commit}
 }
 
 // commitUnconfirmedBy reports whether f is from a new leader, which must have the record's last committed

@@ -48,6 +48,8 @@ type election struct {
 
 	// leaderHeardAt is the time of the last Raft message from the current or the previous leader.
 	leaderHeardAt time.Duration
+	// nextTermAt is the time from which the gate admits another later term from an arbitrator (gate.go).
+	nextTermAt time.Duration
 
 	scheduled   scheduledCampaign // a campaign that is due later
 	requestedAt time.Duration     // when the arbitrator was last asked for its vote

@@ -46,6 +46,7 @@ type feeder struct {
 
 	refusal       peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
 	refusalLogged bool
+	laterTermAt   time.Duration // when the gate first dropped an answer with a later term; zero: never
 
 	// Heartbeats (heartbeat.go).
 	listed      bool   // the group needed a heartbeat in the last tick

@@ -1,8 +1,6 @@
 package core
 
 import (
-	"time"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -14,37 +12,27 @@ import (
 // machine of a site. The gate runs inside Machine.Step. It only drops messages, as the network
 // may, so it cannot affect Raft's safety.
 //
-// Invariant: an arbitrator only responds, and only as its own replica. It cannot keep the data
-// replicas from having a leader while they form a quorum.
+// Invariant: an arbitrator only responds, and only as its own replica. It cannot end a leadership
+// that the data replicas can keep without it. It could decide the next election, even for two candidates.
 //
-// The hard case is a later term. Raft makes every replica that sees one forget its leader, so a liar
-// could depose each leader at once. But an honest arbitrator can also be the only member that knows the
-// latest term, if the candidate of that term has since lost its log. A leader that ignored it for ever
-// could never update the arbitrator's record, and the next failover would fail. So the gate decides by the replica's state:
+// The hard case is a later term, because Raft makes a replica that sees one forget its leader.
+// An honest arbitrator can be the only member that knows the latest term, if the candidate of that
+// term has since lost its log. It then accepts no feed, so its record would stay useless if the leader
+// only ignored it. The replica's state therefore decides:
 //
-//	the replica                                             a later term is admitted
-//	knows no leader, or leads with the arbitrator engaged   at most once in termPauseElections
-//	leads, and the arbitrator has not confirmed its term    at most once in depositionPause
-//	leads with a confirmed term, or follows a leader        never
-//
-// The arbitrator confirms a term by any response in that term, such as its vote. From then on no other
-// replica can be elected while the leader keeps its data quorum, so a later term is a lie.
+//	the replica                             a later term
+//	knows no leader                         is admitted, at most once in termPauseElections
+//	leads, but its data quorum does not     the same
+//	  respond or does not commit
+//	leads with a data quorum                is dropped; if it persists, the mnode replaces the record
+//	follows a leader                        is dropped
 
 const (
 	// termPauseElections is the number of election timeouts in which the data replicas can elect a leader undisturbed.
 	termPauseElections = 4
-	// depositionPause limits the cost of an arbitrator that confirms no term: one election in that time.
-	depositionPause = 10 * time.Minute
 	// maxTermJump keeps terms from overflowing. An honest arbitrator is ahead only by the elections that a replica has missed.
 	maxTermJump = 1 << 20
 )
-
-// gate is a replica's record of what it has admitted from arbitrators.
-type gate struct {
-	confirmed        id.Term       // the last term that an arbitrator has confirmed; zero once the data quorum is lost
-	nextTermAt       time.Duration // no later term is admitted before this time
-	nextDepositionAt time.Duration // the same, while the data quorum keeps this leader
-}
 
 // admits reports whether to handle msg, which is from the arbitrator in directory from.
 func (m *Machine) admits(from id.UUID, msg *peer.Message) bool {
@@ -56,10 +44,11 @@ func (m *Machine) admits(from id.UUID, msg *peer.Message) bool {
 	case peer.KindRefusal:
 		return msg.To == 0 || m.witnessedGroup(from, msg) != nil // the refusal of an enrolment has no recipient
 	case peer.KindPosition:
-		return m.witnessedGroup(from, msg) != nil
+		g := m.witnessedGroup(from, msg)
+		return g != nil && g.admitsPosition(msg)
 	case peer.KindAnswer:
 		g := m.witnessedGroup(from, msg)
-		return g != nil && m.admitsTerm(g, msg.Answer.Term)
+		return g != nil && m.admitsAnswer(g, msg)
 	case peer.KindRaft:
 		g := m.witnessedGroup(from, msg)
 		return g != nil && m.admitsRaft(g, msg.Raft)
@@ -115,27 +104,53 @@ func (m *Machine) admitsHeartbeatResponse(g *group, r *raftpb.Message) bool {
 	return true
 }
 
-// admitsTerm reports whether the library may see a response with the given term. See the table above.
-func (m *Machine) admitsTerm(g *group, term id.Term) bool {
-	own := g.raftTerm()
-	if term == own {
-		g.gate.confirmed = own
-	}
-	if term <= own {
+// admitsAnswer is admitsTerm for the answer to a feed. It also notices a later term that persists.
+func (m *Machine) admitsAnswer(g *group, msg *peer.Message) bool {
+	if m.admitsTerm(g, msg.Answer.Term) {
 		return true
 	}
-	if term-own > maxTermJump || m.now < g.gate.nextTermAt {
+	f := findFeeder(g.feeders, msg.From)
+	if f == nil || m.needsArbitrator(g) {
 		return false
 	}
 
-	needsArbitrator := g.leader == 0 || g.leading() && g.engagement.state == ArbitratorEngaged
-	if !needsArbitrator {
-		if !g.leading() || g.gate.confirmed == own || m.now < g.gate.nextDepositionAt {
-			return false
-		}
-		g.gate.nextDepositionAt = m.now + depositionPause
+	// One answer proves nothing: this leader may just have been deposed, and still receive old responses of
+	// its followers. By the next pulse, it would know that.
+	switch {
+	case f.laterTermAt == 0:
+		f.laterTermAt = m.now
+	case m.now-f.laterTermAt >= m.conf.PulseInterval/2:
+		f.refusal = peer.Tainted
+	}
+	return false
+}
+
+// admitsPosition reports whether to compare the arbitrator's committed position with the log (R58). A position of a later
+// term is no evidence of a loss for a leader that was deposed, so it counts only once that term has persisted.
+func (g *group) admitsPosition(msg *peer.Message) bool {
+	f := findFeeder(g.feeders, msg.From)
+	return f != nil && (msg.Term <= g.raftTerm() || f.refusal == peer.Tainted)
+}
+
+// admitsTerm reports whether the library may see a response with the given term. See the table above.
+func (m *Machine) admitsTerm(g *group, term id.Term) bool {
+	own := g.raftTerm()
+	if term <= own {
+		return true
+	}
+	if !m.needsArbitrator(g) || term-own > maxTermJump || m.now < g.election.nextTermAt {
+		return false
 	}
 
-	g.gate.nextTermAt = m.now + termPauseElections*m.conf.election()
+	g.election.nextTermAt = m.now + termPauseElections*m.conf.election()
 	return true
+}
+
+// needsArbitrator reports whether g has no leader, or is led here and cannot commit without the arbitrator.
+func (m *Machine) needsArbitrator(g *group) bool {
+	if !g.leading() {
+		return g.leader == 0
+	}
+	view := m.quorumView(g, g.commit())
+	return !view.answering || view.stalled
 }

@@ -278,6 +278,7 @@ func (c *conn) read() error {
 			return fmt.Errorf("read: %w", err)
 		}
 
+		units := len(payload) / bytesPerUnit
 		switch kind {
 		case frameNop:
 		case frameMessages:
@@ -288,9 +289,8 @@ func (c *conn) read() error {
 			if err != nil {
 				return fmt.Errorf("decode frame: %w", err)
 			}
-			units := countUnits(msgs) // OnFrame takes ownership of msgs
+			units += countUnits(msgs) // OnFrame takes ownership of msgs
 			c.deliver(msgs)
-			c.throttle(units)
 		case frameSequence:
 			if err := c.handleSequence(payload); err != nil {
 				return fmt.Errorf("decode sequence: %w", err)
@@ -312,6 +312,7 @@ func (c *conn) read() error {
 		default:
 			return fmt.Errorf("read: unknown frame %d", kind)
 		}
+		c.throttle(units)
 	}
 }
 
@@ -362,6 +363,9 @@ func (c *conn) sender() Remote {
 // reaches the limit loses nothing: each group waits for one answer, and its next feed is then longer.
 const arbitratorMessageCost = 20 * time.Microsecond
 
+// bytesPerUnit is the payload that counts as one more message in a rate limit.
+const bytesPerUnit = 1 << 10
+
 // countUnits returns the number of messages that msgs stand for in a rate limit.
 func countUnits(msgs []Message) int {
 	n := len(msgs)
@@ -373,7 +377,7 @@ func countUnits(msgs []Message) int {
 	return n
 }
 
-// throttle accounts for a frame of n messages, and waits while the peer exceeds its rate limit.
+// throttle accounts for a frame that counts as n messages, and waits while the peer exceeds its rate limit.
 func (c *conn) throttle(n int) {
 	var cost time.Duration
 	switch {

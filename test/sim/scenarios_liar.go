@@ -43,7 +43,17 @@ func (cl *cluster) setUpAnyLayout() {
 func lyingWitness(cl *cluster) {
 	cl.setUpAnyLayout()
 	cl.load.interval = 50 * ms
-	cl.run(cl.conf.PulseInterval + sec) // the arbitrator confirms the term, if it had no part in the election
+	if cl.chance(0.5) { // the arbitrators miss an election
+		for _, a := range cl.arbs {
+			a.pause()
+		}
+		l := cl.leader()
+		l.kill()
+		l.start()
+		cl.wantService(5 * sec)
+	}
+	cl.run(2 * quietPeriod) // leaders move to their preferred hosts
+	cl.wantArbitratorIdle(6 * sec)
 
 	cl.witnessLies = true
 	cl.markFault()
@@ -107,7 +117,7 @@ func (cl *cluster) drawLie(to *host) peer.Message {
 }
 
 // lyingWitnessDuringElection restarts both hosts, and answers every moment with a later term, but casts no vote.
-// The hosts must still elect a leader, and keep it after at most one further election.
+// The hosts must still elect a leader, and then keep it.
 func lyingWitnessDuringElection(cl *cluster) {
 	cl.setUp(2, 1)
 	g, a := cl.groups[0], cl.arb()
@@ -131,7 +141,7 @@ func lyingWitnessDuringElection(cl *cluster) {
 	lie()
 
 	cl.load.interval = 50 * ms
-	cl.run(12 * sec)
+	cl.run(6 * sec)
 	cl.markFault()
 	cl.run(5 * sec)
 	cl.wantLeaderChanges(0)
@@ -153,7 +163,7 @@ func (g *group) forgottenCampaign(h *host) {
 }
 
 // witnessHasLatestTerm lets the hosts elect their leaders while the arbitrator is away, after their disks have forgotten some terms.
-// Within two pulses of its return, the arbitrator must record their positions again, so that it would notice a loss (R58).
+// Within three pulses of its return, each leader must report its record as tainted, or have had it replaced.
 func witnessHasLatestTerm(cl *cluster) {
 	cl.setUpAnyLayout()
 	for _, h := range cl.hosts {
@@ -173,10 +183,11 @@ func witnessHasLatestTerm(cl *cluster) {
 	for _, g := range cl.groups {
 		acked[g] = g.acked
 	}
-	cl.run(2*cl.conf.PulseInterval + 2*sec)
+	cl.run(3 * cl.conf.PulseInterval)
 	for _, g := range cl.groups {
-		if last := a.last(g.id, g.witnessID()); last.Index < acked[g] {
-			cl.fail("R59", "group %d: the arbitrator is still at entry %d, before %d", g.id, last.Index, acked[g])
+		isReported := cl.master == nil && g.leader().status(g.id).Refusal == peer.Tainted // no planner replaces it
+		if !isReported && a.last(g.id, g.witnessID()).Index < acked[g] {
+			cl.fail("R59", "group %d: the arbitrator records no positions, and nothing reports that", g.id)
 		}
 	}
 	cl.wantFailover()
@@ -187,7 +198,6 @@ func witnessHasLatestTerm(cl *cluster) {
 func latestTermOfReplacedReplica(cl *cluster) {
 	cl.setUp(4, 1)
 	cl.load.interval = 50 * ms
-	cl.run(cl.conf.PulseInterval + sec)
 	g, lost := cl.groups[0], cl.follower()
 	lost.powerOff()
 	lost.removed = true
