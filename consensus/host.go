@@ -140,16 +140,16 @@ func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
 // Withdraw sets the groups that must continue without this host. See [core.Withdraw]. It does not block.
 func (h *Host) Withdraw(groups []id.Group) { h.inbox.put(core.Withdraw{Groups: groups}) }
 
-// PowerLost reports that the machine has lost power. See [core.PowerLost]. Call it before Run.
-func (h *Host) PowerLost(wait time.Duration) {
+// Booted reports that the machine has booted. See [core.Booted]. Call it before Run.
+func (h *Host) Booted(wait time.Duration) {
 	h.awaits.Store(true)
-	h.inbox.put(core.PowerLost{Wait: wait})
+	h.inbox.put(core.Booted{Wait: wait})
 }
 
-// AwaitsPeers reports whether the wait of PowerLost is still to come or in progress. See [core.Machine.AwaitsPeers].
+// AwaitsPeers reports whether the wait of Booted is still to come or in progress. See [core.Machine.AwaitsPeers].
 func (h *Host) AwaitsPeers() bool { return h.awaits.Load() }
 
-// EndPeerWait ends the wait of PowerLost for one group. It does not block.
+// EndPeerWait ends the wait of Booted for one group. It does not block.
 func (h *Host) EndPeerWait(g id.Group) { h.inbox.put(core.EndPeerWait{Group: g}) }
 
 // Losses returns a channel that receives the losses of committed entries that this host finds as a leader.

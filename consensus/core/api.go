@@ -157,7 +157,7 @@ type Status struct {
 	Changing     bool          `json:",omitzero"` // its voters or its leader are being changed
 	Behind       bool          `json:",omitzero"` // this replica could not serve at once if it led
 	Leaderless   time.Duration `json:"-"`         // how long this replica has known no leader
-	PeerWait     time.Duration `json:"-"`         // how much longer it waits for the other hosts after a power cut (R58)
+	PeerWait     time.Duration `json:"-"`         // how much longer it waits for the other hosts after a boot (R58)
 	// Terms describes the committed entries (R53).
 	Terms terms.History `json:"-"`
 }

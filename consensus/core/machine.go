@@ -55,7 +55,7 @@ type Machine struct {
 	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
 	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
 	secondAt     time.Duration // next once-a-second work
-	peerWait     peerWait      // for the other hosts after a power cut (R58)
+	peerWait     peerWait      // for the other hosts after a boot (R58)
 	stopping     bool          // the host is shutting down: it refuses proposals and transfers its groups
 	sites        sites         // the placement of the data hosts
 	enrolments   []enrolment   // requests that an arbitrator has not answered
@@ -156,8 +156,8 @@ func (m *Machine) handle(e Event) {
 		m.create(e.Spec)
 	case Attach:
 		m.attach(e)
-	case PowerLost:
-		m.powerLost(e)
+	case Booted:
+		m.booted(e)
 	case EndPeerWait:
 		m.withGroup(e.Group, func(g *group) { m.endPeerWait(g.id) })
 	case Sync:

@@ -35,6 +35,16 @@ func TestGroupRecordRoundTrip(t *testing.T) {
 	}
 }
 
+// Release 0.6.0 has set this flag while a master served alone.
+func TestRecordWithRetiredFlag(t *testing.T) {
+	want := exampleRecord().encode()
+	old := slices.Clone(want)
+	old[1] |= 4
+	if got, err := decodeRecord(old); err != nil || !slices.Equal(got.encode(), want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
 // TestRecordGolden checks that the encoding of a configuration stays compatible with other
 // versions.
 func TestRecordGolden(t *testing.T) {

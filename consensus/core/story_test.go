@@ -370,7 +370,7 @@ func (cl *cluster) reboot(name string) {
 		a.log.Do(a.written)
 	}
 	cl.restart(name)
-	a.inbox = append(a.inbox, PowerLost{Wait: 2 * time.Minute})
+	a.inbox = append(a.inbox, Booted{Wait: 2 * time.Minute})
 }
 
 func (cl *cluster) status(g id.Group) {
@@ -494,7 +494,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		a.list.reopen(a.log.Groups()[0].Checkpoint)
 		a.inbox = append(a.inbox, Attach{Group: group, Applied: a.list.at})
 		cl.settle()
-	case "wait": // print the state of the wait after a power cut
+	case "wait": // print the state of the wait after a boot
 		m := cl.host(name()).m
 		fmt.Fprintf(&cl.log, "awaits peers: %t, left: %v\n", m.AwaitsPeers(), m.Status()[0].PeerWait.Round(10*time.Second))
 	case "end-wait":

@@ -12,7 +12,7 @@ import (
 // peerWaitCheckInterval is the period of endNeedlessWaits.
 const peerWaitCheckInterval = 250 * time.Millisecond
 
-// endNeedlessWaits ends the wait after a power cut (R58 in docs/internals/quorum.md) for each group whose
+// endNeedlessWaits ends the wait after a boot (R58 in docs/internals/quorum.md) for each group whose
 // other hosts are back but cannot vote, as after damage to their WAL. It returns when no group waits.
 func (h *Host) endNeedlessWaits(ctx context.Context) error {
 	for loop.Tick(ctx, peerWaitCheckInterval) == nil && h.groups.AwaitsPeers() {
