@@ -34,7 +34,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -168,13 +167,10 @@ func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) (err
 			return err
 		}
 	}
-	files, err := wal.DirFS(filepath.Join(a.Dir, "data"))
-	if err != nil {
-		return err
-	}
+	log := slog.New(slog.NewTextHandler(out, nil))
 	options := arbitrator.StoreOptions()
 	options.SegmentBytes = walSegmentBytes
-	store, err := arbitrator.OpenStore(files, options)
+	store, err := arbitrator.OpenDir(ctx, filepath.Join(a.Dir, "data"), options, nil, log)
 	if err != nil {
 		return fmt.Errorf("open the votes: %w", err)
 	}
@@ -187,7 +183,7 @@ func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) (err
 		return errors.Join(err, l.Close(), store.Log().Close())
 	}
 	store.RequireKey(key)
-	server := arbitrator.NewServer(store, store.Records(), a.Peer, slog.New(slog.NewTextHandler(out, nil)))
+	server := arbitrator.NewServer(store, store.Records(), a.Peer, log)
 	status := &httptest.Server{Listener: statusListener, Config: &http.Server{Handler: server.Handler()}}
 	status.Start()
 	defer status.Close()
