@@ -21,18 +21,25 @@ import (
 // checks, and operator_test.go the person who follows the printed advice.
 
 var (
-	cuts  = flag.Int("cuts", 0, "number of power cuts in TestBlackouts")
+	cuts  = flag.Int("cuts", 0, "number of power cuts in each subtest of TestBlackouts")
 	sites = flag.Int("sites", 1, "number of sites that share those cuts, side by side")
 )
 
-// TestBlackouts cuts the power of the README's site while the pair is in sync. One of the three disks
-// lies, and the machines and their network return in any order. Afterwards every acknowledged row must be
-// served, and the replicas must be equal. If the site does not heal by itself, the test follows the printed
-// advice, and counts that cut. A failure ends its site, and the other sites take the remaining cuts.
+// TestBlackouts cuts the power of the README's site while the pair is in sync, or lets a UPS stop its machines
+// in turn. The machines and their network return in any order. Afterwards every acknowledged row must be
+// served, and the replicas must be equal. A failure ends its site, and the other sites take the remaining cuts.
+//
+// With honest disks, the site must heal by itself. In the other subtest, one of the three disks lies in every
+// cut. If the site does not heal by itself then, the test follows the printed advice, and counts that cut.
 func TestBlackouts(t *testing.T) {
 	if *cuts == 0 {
 		t.Skip("make blackouts runs this test")
 	}
+	t.Run("honest", func(t *testing.T) { runBlackouts(t, honestPlan) })
+	t.Run("lying", func(t *testing.T) { runBlackouts(t, lyingPlan) })
+}
+
+func runBlackouts(t *testing.T, newPlan func(seed uint64) *plan) {
 	queue := make(chan uint64, *cuts)
 	for i := range uint64(*cuts) {
 		queue <- seeds.Base() + i
@@ -45,7 +52,8 @@ func TestBlackouts(t *testing.T) {
 		t.Run(fmt.Sprint("site ", i+1), func(t *testing.T) {
 			s := newSite(t)
 			for seed := range queue {
-				results.add(s.blackout(newPlan(seed)))
+				p := newPlan(seed)
+				results.add(p, s.blackout(p))
 			}
 		})
 	}
@@ -54,10 +62,11 @@ func TestBlackouts(t *testing.T) {
 // A plan is what goes wrong in one blackout. Its times count from the return of the power.
 type plan struct {
 	seed   uint64
-	random *rand.Rand    // for the blocks that the disks lose
+	random *rand.Rand    // for this plan, and for the blocks that the disks lose
 	write  time.Duration // how long the healthy site writes before the cut
+	ups    []string      // the machines that shut down in order before the cut, one after the other
 
-	liar      string // the machine whose disk has one of the two faults below
+	liar      string // the machine whose disk has one of the two faults below; empty if none has
 	loss      powercut.Loss
 	outage    time.Duration // how long reads fail
 	goodReads int           // how many reads succeed after the disk is mounted, before that outage
@@ -69,52 +78,86 @@ type plan struct {
 // maxGoodReads is about the number of reads in the start of a host, so that an outage can begin at any of its steps.
 const maxGoodReads = 120
 
-// newPlan returns the plan for a seed. The kinds of faults take turns, so that a few consecutive seeds have all of them.
-func newPlan(seed uint64) plan {
-	random := rand.New(rand.NewPCG(seed, 0))
-	between := func(least, most time.Duration) time.Duration {
-		return (least + time.Duration(random.Int64N(int64(most-least)))).Round(100 * time.Millisecond)
+// honestPlan returns a plan without a faulty disk. In every second one, a UPS stops two or all three machines.
+func honestPlan(seed uint64) *plan {
+	p := newPlan(seed)
+	p.write = p.between(2*time.Second, 7*time.Second)
+	if seed%2 == 1 {
+		p.ups = p.shuffled(rig.AllMachines)[:2+p.random.IntN(2)]
 	}
-	p := plan{seed: seed, random: random, boot: map[string]time.Duration{}, network: map[string]time.Duration{}}
+	p.planReturn(p.shuffled(rig.AllMachines)[0])
+	return p
+}
+
+// lyingPlan returns a plan with a faulty disk. The kinds of faults take turns, so that a few consecutive seeds have all of them.
+func lyingPlan(seed uint64) *plan {
+	p := newPlan(seed)
 
 	// Half of the losses are short. The other machines notice a long one, so a short one is more dangerous.
-	p.liar = rig.AllMachines[random.IntN(len(rig.AllMachines))]
-	forget := between(100*time.Millisecond, []time.Duration{3 * time.Second, powercut.MaxForget}[random.IntN(2)])
+	p.liar = rig.AllMachines[p.random.IntN(len(rig.AllMachines))]
+	forget := p.between(100*time.Millisecond, []time.Duration{3 * time.Second, powercut.MaxForget}[p.random.IntN(2)])
 	switch seed % 3 {
 	case 0:
-		p.outage, p.goodReads = between(time.Second, 40*time.Second), random.IntN(maxGoodReads)
+		p.outage, p.goodReads = p.between(time.Second, 40*time.Second), p.random.IntN(maxGoodReads)
 	case 1:
 		p.loss = powercut.Loss{Forget: forget}
 	case 2:
 		p.loss = powercut.Loss{Forget: forget, Scatter: true}
 	}
-	p.write = p.loss.Forget + between(2*time.Second, 7*time.Second) // the pair was in sync during all that the disk loses
+	p.write = p.loss.Forget + p.between(2*time.Second, 7*time.Second) // the pair was in sync during all that the disk loses
+	p.planReturn(p.liar)
 
-	spread := []time.Duration{3 * time.Second, 3 * time.Second, 15 * time.Second, time.Minute}[random.IntN(4)]
-	for _, name := range rig.AllMachines {
-		p.boot[name] = between(0, spread)
-		p.network[name] = p.boot[name]
-	}
-
-	// A managed switch forwards only after the two minutes for which a host waits for the other one.
-	if seed%10 == 1 {
-		late := spread + between(125*time.Second, 3*time.Minute)
-		for _, name := range rig.AllMachines {
-			p.network[name] = late + between(0, 3*time.Second)
+	// A UPS stops the data hosts, and the arbitrator loses its power afterwards. The last host has the only
+	// copy of some rows, so its disk must be honest.
+	if seed%5 == 2 {
+		p.ups = p.shuffled(dataHosts)
+		if p.ups[1] == p.liar {
+			slices.Reverse(p.ups)
 		}
-		last := rig.A // such cuts are rare, so they get the worst order: a host with an honest disk is last
-		if p.liar == rig.A {
-			last = rig.B
-		}
-		p.network[last] += between(5*time.Second, 55*time.Second)
-	}
-	if seed%4 == 0 {
-		p.secondCut = p.boot[p.liar] + between(500*time.Millisecond, 6*time.Second)
 	}
 	return p
 }
 
-func (p plan) String() string {
+func newPlan(seed uint64) *plan {
+	return &plan{seed: seed, random: rand.New(rand.NewPCG(seed, 0)), boot: map[string]time.Duration{}, network: map[string]time.Duration{}}
+}
+
+func (p *plan) between(least, most time.Duration) time.Duration {
+	return (least + time.Duration(p.random.Int64N(int64(most-least)))).Round(100 * time.Millisecond)
+}
+
+func (p *plan) shuffled(names []string) []string {
+	names = slices.Clone(names)
+	p.random.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	return names
+}
+
+// planReturn chooses when the machines and their network return. A second cut strikes while the machine victim starts.
+func (p *plan) planReturn(victim string) {
+	spread := []time.Duration{3 * time.Second, 3 * time.Second, 15 * time.Second, time.Minute}[p.random.IntN(4)]
+	for _, name := range rig.AllMachines {
+		p.boot[name] = p.between(0, spread)
+		p.network[name] = p.boot[name]
+	}
+
+	// A managed switch forwards only after the two minutes for which a host waits for the other one.
+	if p.seed%10 == 1 {
+		late := spread + p.between(125*time.Second, 3*time.Minute)
+		for _, name := range rig.AllMachines {
+			p.network[name] = late + p.between(0, 3*time.Second)
+		}
+		last := rig.A // such cuts are rare, so they get the worst order: a host with an honest disk is last
+		if victim == rig.A {
+			last = rig.B
+		}
+		p.network[last] += p.between(5*time.Second, 55*time.Second)
+	}
+	if p.seed%4 == 0 {
+		p.secondCut = p.boot[victim] + p.between(500*time.Millisecond, 6*time.Second)
+	}
+}
+
+func (p *plan) String() string {
 	fault := fmt.Sprintf("forgets %v", p.loss.Forget)
 	if p.loss.Scatter {
 		fault = fmt.Sprintf("keeps half of its last %v", p.loss.Forget)
@@ -123,6 +166,12 @@ func (p plan) String() string {
 	}
 
 	text := fmt.Sprintf("the disk of %s %s", p.liar, fault)
+	if p.liar == "" {
+		text = "all disks are honest"
+	}
+	if len(p.ups) > 0 {
+		text += "; a UPS stops " + strings.Join(p.ups, ", then ")
+	}
 	for _, name := range rig.AllMachines {
 		text += fmt.Sprintf("; %s boots at %v", name, p.boot[name])
 		if p.network[name] != p.boot[name] {
@@ -135,24 +184,36 @@ func (p plan) String() string {
 	return text
 }
 
+// disks returns the name of the subtest that has p.
+func (p *plan) disks() string {
+	if p.liar == "" {
+		return "honest"
+	}
+	return "lying"
+}
+
 // blackout performs one plan on a healthy site, and leaves it healthy. It returns why a person was needed.
-func (s *site) blackout(p plan) (reasons []string) {
+func (s *site) blackout(p *plan) (reasons []string) {
 	s.t.Logf("cut %d: %v", p.seed, p)
 	defer func() {
 		if s.t.Failed() {
 			s.logStatus()
-			s.t.Logf("cut %d failed; repeat its plan with: %s=%[1]d make blackouts CUTS=1", p.seed, seeds.Variable)
+			s.t.Logf("cut %d failed; repeat its plan with: %s=%[1]d make blackouts CUTS=1 DISKS=%[3]s", p.seed, seeds.Variable, p.disks())
 		}
 	}()
 	s.reasons = nil
 
-	// Without the arbitrator, a row is acknowledged only once both hosts have it and all earlier ones.
-	// That proves the premise, even if a busy machine has let one host fall behind.
 	stopWriting := s.startWriting()
 	defer stopWriting()
 	time.Sleep(p.write)
-	s.must(s.Cut(rig.Arbitrator))
-	s.awaitNewRow()
+	if len(p.ups) > 0 {
+		s.stopInTurn(p)
+	} else if p.liar != "" {
+		// Without the arbitrator, a row is acknowledged only once both hosts have it and all earlier ones.
+		// That proves the premise, even if a busy machine has let one host fall behind.
+		s.must(s.Cut(rig.Arbitrator))
+		s.awaitNewRow()
+	}
 	s.cutPower(p)
 	stopWriting()
 
@@ -169,7 +230,12 @@ func (s *site) blackout(p plan) (reasons []string) {
 	s.awaitNewRow()
 	stopWriting()
 
-	failedReads := s.disks[p.liar].FailReads(0, 0)
+	failedReads := 0
+	if p.liar == "" {
+		s.checkUnharmed()
+	} else {
+		failedReads = s.disks[p.liar].FailReads(0, 0)
+	}
 	s.checkBootIDs()
 	s.checkRows()
 	s.checkReplicas()
@@ -178,14 +244,34 @@ func (s *site) blackout(p plan) (reasons []string) {
 	return s.reasons
 }
 
-// cutPower cuts the power of all machines. The disks stop first, so that nothing is written in reaction to the cut.
-func (s *site) cutPower(p plan) {
-	s.must(s.Cut(rig.Arbitrator))
-	s.disks[p.liar].PowerOff(p.loss, p.random)
-	for _, name := range rig.AllMachines {
-		if name != p.liar {
-			s.disks[name].PowerOff(powercut.Loss{}, p.random)
+// stopInTurn shuts down the machines of a UPS. After the first one, the others acknowledge further rows.
+func (s *site) stopInTurn(p *plan) {
+	for i, name := range p.ups {
+		s.shutDown(name)
+		s.disks[name].PowerOff(p.lossOf(name), p.random)
+		if i == 0 {
+			s.awaitNewRow()
 		}
+		time.Sleep(p.between(0, 3*time.Second))
+	}
+}
+
+func (p *plan) lossOf(name string) powercut.Loss {
+	if name == p.liar {
+		return p.loss
+	}
+	return powercut.Loss{}
+}
+
+// cutPower cuts the power of all machines. The disks stop first, so that nothing is written in reaction to the cut.
+func (s *site) cutPower(p *plan) {
+	order := p.shuffled(rig.AllMachines)
+	if p.liar != "" { // no row may be acknowledged by the faulty disk alone
+		s.must(s.Cut(rig.Arbitrator))
+		order = slices.Insert(slices.DeleteFunc(order, func(name string) bool { return name == p.liar }), 0, p.liar)
+	}
+	for _, name := range order {
+		s.disks[name].PowerOff(p.lossOf(name), p.random)
 	}
 
 	for _, name := range rig.AllMachines {
@@ -196,7 +282,7 @@ func (s *site) cutPower(p plan) {
 
 // restorePower boots the machines and connects them, each at its time. It returns after the last of these
 // steps. If cutAt is not zero, it returns at that time instead.
-func (s *site) restorePower(p plan, cutAt time.Duration) {
+func (s *site) restorePower(p *plan, cutAt time.Duration) {
 	type step struct {
 		at time.Duration
 		do func()
@@ -229,13 +315,17 @@ func (s *site) restorePower(p plan, cutAt time.Duration) {
 type tally struct {
 	mu             sync.Mutex
 	passed, helped int
+	withUPS        int
 	reasons        map[string]int
 }
 
-func (t *tally) add(reasons []string) {
+func (t *tally) add(p *plan, reasons []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.passed++
+	if len(p.ups) > 0 {
+		t.withUPS++
+	}
 	if len(reasons) > 0 {
 		t.helped++
 		t.reasons[strings.Join(reasons, ", and ")]++
@@ -245,7 +335,8 @@ func (t *tally) add(reasons []string) {
 func (t *tally) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text := fmt.Sprintf("%d of %d cuts lost no acknowledged row, and healed; %d of them needed a person", t.passed, *cuts, t.helped)
+	text := fmt.Sprintf("%d of %d cuts lost no acknowledged row, and healed; %d of them had a UPS, and %d needed a person",
+		t.passed, *cuts, t.withUPS, t.helped)
 	for _, reason := range slices.Sorted(maps.Keys(t.reasons)) {
 		text += fmt.Sprintf("\n%4d  %s", t.reasons[reason], reason)
 	}

@@ -94,14 +94,17 @@ func (s *site) mountData(name string) {
 	s.mounted[name] = true
 }
 
-// switchOn begins to boot a machine with a new boot ID, by which tnode recognizes a power cut. The ID that
+// switchOn begins to boot a machine with a new boot ID, by which tnode recognizes a boot. The ID that
 // systemd-nspawn provides would not reach it, because the sandbox of the service mounts a /proc of its own.
 // The service's optional chown of ca.crt fails with this mount, which matters only for new names.
 func (s *site) switchOn(name string) {
 	bootID, unit := filepath.Join(s.dir, name, "boot_id"), filepath.Join(s.dir, name, "boot.conf")
 	s.must(os.WriteFile(bootID, []byte(rand.Text()+"\n"), 0o644))
 	s.must(os.WriteFile(unit, []byte("[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"), 0o644))
-	s.powerOn(name, "--bind-ro="+bootID+":/run/boot_id", "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")
+
+	// At its exit, systemd-nspawn removes a directory that is named after the machine. Another site may be booting just then.
+	s.powerOn(name, "--machine="+s.Namespace(name), "--hostname="+name,
+		"--bind-ro="+bootID+":/run/boot_id", "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")
 }
 
 // switchOff kills a machine, and unmounts its data disk.
@@ -111,6 +114,18 @@ func (s *site) switchOff(name string) {
 		s.runLocal(slices.Concat(inParentMounts, []string{"umount", s.root(name) + dataDir(name)})...)
 		s.mounted[name] = false
 	}
+}
+
+// shutDown stops a machine in order, as the software of a UPS does.
+func (s *site) shutDown(name string) {
+	pid := s.initPID[name]
+	_, _ = s.try(name, "systemctl --no-block poweroff") // the shutdown may kill the command
+	s.wait("the shutdown of "+name, func() bool { return !alive(pid) })
+	delete(s.initPID, name)
+
+	// The mount namespace of another machine may hold the file system, and umount then flushes nothing.
+	s.runLocal(slices.Concat(inParentMounts, []string{"sync", "--file-system", s.root(name) + dataDir(name)})...)
+	s.switchOff(name)
 }
 
 // startWriting inserts rows until stop is called. A statement may fail, and its row may then be stored or not.
@@ -146,6 +161,23 @@ func (s *site) awaitNewRow() {
 func (s *site) checkBootIDs() {
 	for _, name := range dataHosts {
 		s.sh(name, "cmp /run/boot_id <(cat /proc/$(systemctl show --value -p MainPID tnoded)/root/proc/sys/kernel/random/boot_id)")
+	}
+}
+
+// checkUnharmed checks that the site has needed no person, and blames no disk.
+func (s *site) checkUnharmed() {
+	if len(s.reasons) > 0 {
+		s.t.Fatalf("all disks are honest, but a person was needed for %q", s.reasons)
+	}
+
+	for _, name := range dataHosts {
+		status, err := s.client.Status(s.t.Context(), endPoint(name))
+		s.must(err)
+		for _, a := range status.Alarms {
+			if strings.HasPrefix(a.Object, "disk of ") {
+				s.t.Fatalf("all disks are honest, but %s reports: %s", name, a.Description)
+			}
+		}
 	}
 }
 
