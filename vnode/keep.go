@@ -76,6 +76,15 @@ func (v *Vnode) AdvanceRetentionTime(ctx context.Context, elapsed time.Duration)
 	return err
 }
 
+// RetentionDelay returns how long this leader will still wait before KEEP follows its wall clock, as of the
+// last AdvanceRetentionTime. It is zero if it does not wait. Only the caller of that method may call it.
+func (v *Vnode) RetentionDelay() time.Duration {
+	if v.steady.term != v.LeaderTerm() || v.Sealed() != 0 {
+		return 0
+	}
+	return max(0, v.steady.gap/apply.CatchUpFactor-v.steady.aheadFor)
+}
+
 // stepClock advances v.steady by elapsed, and returns the time and the mode to write to the log.
 func (v *Vnode) stepClock(term id.Term, applied catalog.Applied, elapsed time.Duration) (hlc.Timestamp, byte) {
 	clock := &v.steady
@@ -118,6 +127,7 @@ func timeUpdateInterval(keep time.Duration) time.Duration {
 type steadyClock struct {
 	term         id.Term       // the term in which this host leads
 	now          hlc.Timestamp // the result of the last step
+	gap          time.Duration // how far the wall clock was ahead of now in that step
 	aheadFor     time.Duration // how long the wall clock has been ahead of now without being accepted
 	lastProposed hlc.Timestamp // the time of the last proposal; the retention time may be far ahead of it
 	lowDiskFor   time.Duration // how long disk space has been low
@@ -136,6 +146,7 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 	} else {
 		c.aheadFor += elapsed
 	}
+	c.gap = time.Duration(wall - c.now)
 	return c.now
 }
 

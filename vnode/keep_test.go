@@ -104,6 +104,32 @@ func TestLeaderYearsAhead(t *testing.T) {
 	wantRowCount(t, a.Vnode, 58)
 }
 
+// A boot with the clock far behind stores a row, and the clock is then corrected.
+func TestRetentionDelay(t *testing.T) {
+	const day = 24 * time.Hour
+	a := &agingLeader{t: t, wall: testNow}
+	a.Vnode, a.log = leader(t, hourKeepConfig(t))
+	a.now = func() time.Time { return a.wall }
+	write(t, a.Vnode, createSensor("x"))
+	write(t, a.Vnode, insertInto("x", 0, 1, 1))
+	wantDelay := func(when string, want time.Duration) {
+		t.Helper()
+		a.advance(time.Minute)
+		if got := a.RetentionDelay().Round(time.Hour); got != want {
+			t.Errorf("%s: got %v, want %v", when, got, want)
+		}
+	}
+
+	a.wall = a.wall.Add(-700 * day)
+	wantDelay("while the clock is behind", 0)
+	write(t, a.Vnode, insertInto("x", float64(-700*day.Milliseconds()), 1, 1))
+	wantDelay("after a row of that time", 0)
+	a.wall, a.steady = a.wall.Add(700*day), steadyClock{}
+	wantDelay("after the correction", 70*day)
+	a.confirmClock()
+	wantDelay("after the confirmation", 0)
+}
+
 func TestSteadyClock(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {

@@ -225,3 +225,48 @@ func TestClockSkewAlarm(t *testing.T) {
 		})
 	}
 }
+
+// Both hosts boot with their clocks far behind, and store a row. Later both clocks are right again, so no host sees a jump.
+func TestStoppedKeepRaisesAlarm(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	_, a, b, c := startPair(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1 KEEP 10d")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	query(t, c, "INSERT INTO d.t VALUES (NOW, 1)")
+	bootPair := func(offset time.Duration) {
+		for _, h := range []*process{a, b} {
+			h.Stop()
+			h.SetClock(offset)
+		}
+		a.Start()
+		b.Start()
+		awaitInSync(t, c)
+	}
+	bootPair(-700 * day)
+	query(t, c, "INSERT INTO d.t VALUES (NOW, 2)")
+	bootPair(0)
+
+	var found client.Alarm
+	raised := func() bool {
+		s, err := c.Status(t.Context(), a.HTTP)
+		if err != nil {
+			t.Fatal(err)
+		}
+		i := slices.IndexFunc(s.Alarms, func(x client.Alarm) bool { return x.Code == "CLOCK_SKEW" && strings.Contains(x.Description, "KEEP") })
+		if i >= 0 {
+			found = s.Alarms[i]
+		}
+		return i >= 0
+	}
+	await(t, "the alarm is raised", raised)
+	if !strings.Contains(found.Description, "another 70 d") {
+		t.Errorf("got %q, want 70 days", found.Description)
+	}
+	awaitRowCount(t, c, "d.t", 2)
+
+	named := map[string]*process{"dnode 1": a, "dnode 2": b}[found.Object]
+	query(t, dial(t, named), "ALTER CLUSTER TRUST CLOCK")
+	awaitRowCount(t, c, "d.t", 1)
+	await(t, "the alarm clears", func() bool { return !raised() })
+}
