@@ -136,6 +136,41 @@ func TestRecoverUsesSetAsideLog(t *testing.T) {
 	}
 }
 
+// The master serves alone, and then sets its WAL aside. The other host returns, but lacks rows.
+func TestAdviceKeepsRowsOfLoneMaster(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPairWithTable(t)
+	b.Stop()
+	insertRows(t, dial(t, a), 0, 50)
+	a.StopWith(syscall.SIGKILL)
+	setLogAside(t, a)
+	a.Start()
+	b.Start()
+	for _, h := range []*process{a, b} {
+		awaitAlarmText(t, h, "NO_MASTER", "The files of dnode 1 may have the only copy of the newest rows")
+	}
+
+	a.Stop()
+	b.Stop()
+	const complete = "no acknowledged row is missing"
+	if _, out := runTnode(t, "recover", "-c", b.Conf); strings.Contains(out, complete) {
+		t.Fatalf("on the standby: %s", out)
+	}
+	if _, out := runTnode(t, "recover", "-c", a.Conf); !strings.Contains(out, complete) {
+		t.Fatalf("on the master: %s", out)
+	}
+
+	// A recovered host does not wait for the other one, even after a boot.
+	reboot(t, a)
+	if code, out := runRecover(t, a); code != 0 {
+		t.Fatalf("code %d, %s", code, out)
+	}
+	programs.AwaitServing(t, a.Start())
+	if got := countRows(t, dial(t, a)); got != 50 {
+		t.Errorf("got %d rows, want 50", got)
+	}
+}
+
 // The WAL that was set aside is a copy from before an earlier start (R42).
 func TestRecoverRefusesStaleSetAsideLog(t *testing.T) {
 	t.Parallel()

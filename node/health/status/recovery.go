@@ -54,7 +54,7 @@ const adviseStaleRead = ". Meanwhile, Trends in the console and tnode sql --stal
 // tnode recover would help none of them. Only the operator knows whether a missing replica can
 // return, so the advice begins with the choice that loses nothing.
 func (o Overview) adviseRecovery() string {
-	var names []string
+	var names, stopped []string
 	horizons := Horizons{}
 	for _, g := range o.allGroups() {
 		if g.Status != meta.Formed || g.hasLeader() {
@@ -64,8 +64,12 @@ func (o Overview) adviseRecovery() string {
 			horizons[g.Group] = o.Horizons[g.Group]
 		}
 		for _, n := range o.hostsToAbandon(g) {
-			if name := fmt.Sprintf("dnode %d", n); !slices.Contains(names, name) {
+			name := DnodeName(n)
+			if !slices.Contains(names, name) {
 				names = append(names, name)
+			}
+			if g.isStoppedOn(n) && !slices.Contains(stopped, name) {
+				stopped = append(stopped, name)
 			}
 		}
 	}
@@ -77,12 +81,27 @@ func (o Overview) adviseRecovery() string {
 	if kept != "" {
 		kept = ". " + kept
 	}
+
+	// The files of a stopped replica still exist. If its host has served alone, they have rows that no other host has.
+	if len(stopped) > 0 {
+		return kept + fmt.Sprintf(". The files of %s may have the only copy of the newest rows, so keep them, "+
+			"and first follow the alarm FAULTY. Only if there is no master although all remaining machines run, "+
+			"stop tnode on all hosts, and run tnode recover on each without confirming. Then recover the host that loses least. "+
+			"If that is another host, first save the rows of %[1]s with tnode salvage; "+
+			"see tnode help reference/rare-failures#the-wal-is-damaged",
+			strings.Join(stopped, " and "))
+	}
 	return kept + fmt.Sprintf(". Nothing is lost if you wait until the data of %s is back. "+
 		"Only if that data is permanently lost, and there is no master although all remaining machines run, "+
 		"keep %[1]s switched off and use tnode recover on a survivor: "+
 		"it loses the acknowledged writes that were stored only there, and shows that loss before it changes anything; "+
 		"see tnode help repair/disaster-recovery",
 		strings.Join(names, " and "))
+}
+
+// isStoppedOn reports whether the replica of g on host n has stopped.
+func (g GroupRow) isStoppedOn(n id.Host) bool {
+	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == n && m.Fault != "" })
 }
 
 // hostsToAbandon returns the hosts whose voting replica of g is offline, stopped or lost. It returns
@@ -92,10 +111,9 @@ func (o Overview) hostsToAbandon(g GroupRow) (missing []id.Host) {
 	survivors := 0
 	for _, m := range group.DataMembers() {
 		offline := slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ID == m.Dnode && d.Status != DnodeReady && !d.Connected })
-		stopped := slices.ContainsFunc(g.Members, func(r MemberRow) bool { return r.Dnode == m.Dnode && r.Fault != "" })
 		switch {
 		case m.Joining:
-		case offline, stopped, o.View.DirectoryLost(m):
+		case offline, g.isStoppedOn(m.Dnode), o.View.DirectoryLost(m):
 			missing = append(missing, m.Dnode)
 		default:
 			survivors++

@@ -20,7 +20,6 @@ func TestRecoveryAdvice(t *testing.T) {
 		"behind":         {(*Overview).otherDies, true},
 		"alone":          {func(o *Overview) { o.otherDies(); o.Arbitrator.Status = DnodeOffline }, true},
 		"other restored": {func(o *Overview) { o.View.Dnodes[1].UUID = id.UUID{9} }, true},
-		"other stopped":  {func(o *Overview) { o.Groups[0].Members[1].Fault = "corrupt" }, true},
 	} {
 		o := healthy()
 		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
@@ -38,6 +37,23 @@ func TestRecoveryAdvice(t *testing.T) {
 		}
 		if named != c.want {
 			t.Errorf("%s: tnode recover is named: %t, want %t", name, named, c.want)
+		}
+	}
+}
+
+// A host whose replica has stopped may have served alone. Recovering the other host would then lose rows.
+func TestStoppedReplicaIsNotAbandonedUnseen(t *testing.T) {
+	for stopped := range 2 {
+		o := healthy()
+		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
+		o.Groups[0].Members[stopped].Fault = "its log is lost"
+		o.noMaster()
+
+		got := o.actionOf(alarm.NoMaster)
+		for _, want := range []string{fmt.Sprintf("files of dnode %d", stopped+1), "on each without confirming", "tnode salvage"} {
+			if !strings.Contains(got, want) || strings.Contains(got, "switched off") || strings.Contains(got, "wait for an election") {
+				t.Errorf("got %q, want %q", got, want)
+			}
 		}
 	}
 }
