@@ -269,8 +269,14 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 	}
 
 	newest := a.Seq == f.seq
-	m.checkWitnessLog(g, f, a, newest)
 	f.waitingSince = m.now // a late response also shows that the arbitrator works
+	m.checkWitnessLog(g, f, a, newest)
+	if f.refusal != 0 {
+		// The same feed would get the same answer. It stays in flight, as after any other refusal, so that it is resent
+		// with a backoff (R12).
+		return
+	}
+
 	if a.Seq > f.lastPulse {
 		f.observeResponse(a.Seq, m.now)
 	} else { // the response to a pulse may have waited for a shared sync (R19)
@@ -282,8 +288,7 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 	switch {
 	case a.Reject && newest:
 		f.match, f.rebase = 0, true
-	// An acknowledgement beyond f.sent is not for this leader's entries, and must not commit them.
-	case !a.Reject && a.Last <= f.sent:
+	case !a.Reject:
 		f.match = max(f.match, a.Last)
 		f.rebase = f.rebase && !newest
 		m.stepAppResp(g, from.Replica, a.Term, a.Last)
@@ -294,10 +299,10 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 //
 // A leader has every committed entry (I3), unless a disk has lost synced writes that were on no other
 // host. The arbitrator then has committed positions that contradict the leader's log. It never gives
-// those up, so it could acknowledge nothing after a failover. Its record counts as tainted, and the
-// mnode replaces it (R23, R25).
+// those up, so it refuses feeds, or acknowledges entries that it has not recorded. Its record counts as
+// tainted, and the mnode replaces it (R23, R25).
 func (m *Machine) checkWitnessLog(g *group, f *feeder, a *peer.Answer, newest bool) {
-	beyondLog := a.Last > f.sent
+	beyondLog := a.Last > f.sent // it is not for this leader's entries, and must not commit them
 	otherTerm := a.Reject && newest && f.baseCommitted
 	if !beyondLog && !otherTerm {
 		f.refusal = 0

@@ -141,7 +141,13 @@ func (cl *cluster) run(d time.Duration) {
 
 // settle steps the machines until no online host has pending events.
 func (cl *cluster) settle() {
-	for busy := true; busy; {
+	const maxRounds = 100_000
+
+	for busy, round := true, 0; busy; round++ {
+		if round == maxRounds {
+			cl.t.Fatalf("at %v, the machines exchange messages without a pause", cl.now)
+		}
+
 		busy = false
 		for _, n := range cl.names() {
 			a := cl.hosts[n]
