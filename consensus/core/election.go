@@ -191,13 +191,14 @@ type tie struct {
 	at   time.Duration
 }
 
-// detectSplitVote handles a vote request for a term in which this replica is also a candidate. If the third
-// member is down, neither gets a majority, and both would wait for another election timeout,
+// detectSplitVote handles a vote request for a term in which this replica has also campaigned. If the third
+// member is down or refuses both, neither gets a majority, and both would wait for another election timeout,
 // possibly an equal one. Instead, the candidate with the longer log retries early. If the logs are
 // equal, the lower id does (R32).
 func (m *Machine) detectSplitVote(g *group, r *raftpb.Message) {
 	own, last := g.node.BasicStatus(), g.log.last
-	if own.RaftState != raft.StateCandidate || own.GetTerm() != r.GetTerm() {
+	campaigned := own.RaftState == raft.StateCandidate || lostElection(own)
+	if !campaigned || own.GetTerm() != r.GetTerm() {
 		return
 	}
 	first := cmp.Or(cmp.Compare(last.Term, id.Term(r.GetLogTerm())), cmp.Compare(last.Index, id.Index(r.GetIndex())),
@@ -207,10 +208,38 @@ func (m *Machine) detectSplitVote(g *group, r *raftpb.Message) {
 	}
 }
 
+// lostElection reports whether a replica has campaigned in its term, has given up, and knows no leader.
+// The library makes a candidate a follower as soon as a majority has refused it.
+func lostElection(s raft.BasicStatus) bool {
+	return s.RaftState == raft.StateFollower && s.GetVote() == s.ID && s.Lead == raft.None
+}
+
 // breakTie retries a split election, unless a slow arbitrator has decided it in the meantime.
+//
+// It also retries one that this replica has lost. The hosts of a pair campaign at equal intervals
+// (campaignInStep), so two that have collided once would otherwise collide every time.
 func (m *Machine) breakTie(g *group) {
 	if g.election.tie.term == 0 {
 		return
+	}
+
+	own := g.node.BasicStatus()
+	lost := lostElection(own)
+	if m.now-g.election.tie.at < m.tieDelay(g, lost) {
+		return
+	}
+
+	undecided := own.RaftState == raft.StateCandidate || lost
+	if undecided && id.Term(own.GetTerm()) == g.election.tie.term {
+		g.campaign()
+	}
+	g.election.tie = tie{}
+}
+
+// tieDelay returns the time from a split vote to its retry. A replica that has lost awaits no further vote.
+func (m *Machine) tieDelay(g *group, lost bool) time.Duration {
+	if lost {
+		return m.conf.SilentAfter
 	}
 
 	wait := m.conf.SilentAfter
@@ -218,14 +247,7 @@ func (m *Machine) breakTie(g *group) {
 	if m.sites.several || len(g.conf.dataVoters()) > 2 {
 		wait = m.conf.Tick / 2
 	}
-	if m.now-g.election.tie.at < wait+2*m.witnessRTT(g)+m.voteDelay(g) {
-		return
-	}
-
-	if own := g.node.BasicStatus(); own.RaftState == raft.StateCandidate && id.Term(own.GetTerm()) == g.election.tie.term {
-		_ = g.node.Campaign()
-	}
-	g.election.tie = tie{}
+	return wait + 2*m.witnessRTT(g) + m.voteDelay(g)
 }
 
 // takeover is an attempt to replace a leader whose disk hangs.
