@@ -27,7 +27,7 @@ import "time"
 //	                   quorum lost, or stalled
 //
 // A new leader starts in releasing, not idle. It has no record of the positions that earlier
-// leaders sent; they are only known not to exceed its own log.
+// leaders sent; they are only known not to exceed its own log (R14).
 //
 // engagement is a pure value: it reads no clock and sends nothing. The machine calls step on every tick
 // and after any progress.

@@ -143,7 +143,7 @@ func (ls *Lineages) ObserveSequence(from peer.Remote, sequence uint64) {
 }
 
 // ObserveGeneration records the highest generation in the arbitrator's responses. The generation
-// serves as the arbitrator's WAL sequence number, and every response carries it (R30).
+// serves as the arbitrator's WAL sequence number, and every response to a feed carries it (R30).
 func (ls *Lineages) ObserveGeneration(from peer.Remote, msgs []peer.Message) {
 	generation := uint64(0)
 	for i := range msgs {
