@@ -112,7 +112,7 @@ check-all: ## check, and all slower tests; installs their tools; resumes on the 
 check-slow: build
 	$(MAKE) -j1 timed-powercut timed-test-packages timed-blackouts
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
-	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest
+	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest timed-spin
 
 # A stage inherits no flags. Otherwise "make -i" would record a failure as a pass.
 timed-%:
@@ -156,6 +156,10 @@ govulncheck: ## known vulnerabilities in the code that the two programs call (in
 sim: ## seeded simulations of quorum and pipes, and every seed that ever failed: SEEDS= of each, from TEST_SEED
 	$(GO) run ./test/sim -seeds $(or $(SEEDS),6000)
 	$(GO) run ./test/sim/pipes -seeds $(or $(SEEDS),3000)
+
+.PHONY: spin
+spin: ## visit every state of a model of the quorum; each removed rule must fail there: ONLY= selects configurations (spin, gcc)
+	$(GO) run ./test/spin -only '$(or $(ONLY),*)'
 
 hunt: ## search for bugs with fresh seeds: TIME=10m, ONLY="quorum pipes rollups alarms model queries"
 	test/hunt $(or $(TIME),10m) $(ONLY)
