@@ -186,8 +186,9 @@ type backup struct {
 }
 
 type checkpointed struct {
-	index id.Index
-	state state
+	index     id.Index
+	state     state
+	snapshots map[id.Index]storedSnapshot // received, but not installed yet; the log may refer to one
 }
 
 // cloneDisk copies a disk as processes currently see it.
@@ -201,7 +202,7 @@ func cloneDisk(d *waltest.Disk, cl *cluster) *waltest.Disk {
 func (h *host) backup() *backup {
 	b := &backup{cloneDisk(h.store.disk, h.cluster), h.dir.clone(), map[id.Group]checkpointed{}, h.cluster.now}
 	for g, r := range h.replicas {
-		b.states[g] = checkpointed{r.durable, r.durableState.clone()}
+		b.states[g] = checkpointed{r.durable, r.durableState.clone(), maps.Clone(r.snapshots)}
 	}
 	return b
 }
@@ -216,7 +217,7 @@ func (h *host) restore(b *backup) {
 	for g, r := range h.replicas {
 		if c, ok := b.states[g]; ok && h.store.durable[g] != nil {
 			r.durable, r.durableState, r.recent = c.index, c.state.clone(), nil
-			clear(r.snapshots)
+			r.snapshots = maps.Clone(c.snapshots)
 		} else {
 			delete(h.replicas, g)
 		}
