@@ -75,3 +75,37 @@ func TestHorizonSkipsUncommittedEntries(t *testing.T) {
 		}
 	}
 }
+
+// After a divergence, the other host has acknowledged writes that this one lacks, whatever the marks say.
+func TestNoHorizonAfterDivergence(t *testing.T) {
+	marks := watermark.Open(t.TempDir(), slog.New(slog.DiscardHandler))
+	for _, m := range []watermark.Mark{{Group: 2, Index: 7, Time: 100}, {Group: id.Mnode, Index: 3, Time: 300}} {
+		marks.Add(m, m.Index)
+	}
+	member, replaced := id.UUID{0xa}, id.UUID{0xb}
+	view := &meta.View{
+		Dnodes:    []meta.Dnode{{ID: 2, UUID: member}},
+		Groups:    []meta.Group{{ID: 2, Database: "d", State: meta.Formed}},
+		Databases: []meta.Database{{Name: "d", Groups: []id.Group{2}}},
+	}
+	self := survivor{inventory: inventory{Replicas: map[id.Group]replica{2: {RecoveryState: consensus.RecoveryState{Commit: 7}}}}}
+
+	for _, c := range []struct {
+		name string
+		note func(*record.Record) error
+		want hlc.Timestamp
+	}{
+		{"a member has detected it", func(r *record.Record) error { return r.SaveDivergedPeer(member) }, 0},
+		{"this host has detected it", func(r *record.Record) error { return r.MarkDiverged("test", replaced) }, 0},
+		{"the diverged directory was replaced", func(r *record.Record) error { return r.SaveDivergedPeer(replaced) }, 100},
+	} {
+		r, err := record.Open(t.TempDir())
+		must(t, err)
+		must(t, c.note(r))
+		h := &StoppedHost{record: r, view: view, survivors: []survivor{self}}
+		if got := h.completeUntil(marks, 2, 3); got != c.want {
+			t.Errorf("%s: got %d, want %d", c.name, got, c.want)
+		}
+		must(t, r.Close())
+	}
+}

@@ -1,0 +1,2 @@
+// Package hosttest tests tnode pipe on real hosts. It contains only tests.
+package hosttest
