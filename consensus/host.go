@@ -82,11 +82,10 @@ type Host struct {
 		sync.Mutex
 		replicas   map[id.Group]*replica
 		statuses   []Status
-		ticked     time.Duration             // time of the last publish, relative to start
-		diskHung   time.Duration             // Machine.DiskHung at the last tick
-		health     core.HostHealth           // Machine.Health at the last tick
-		heartbeats core.HeartbeatStats       // Machine.HeartbeatStats at the last tick
-		heard      map[id.UUID]time.Duration // last contact with each peer, relative to start
+		ticked     time.Duration       // time of the last publish, relative to start
+		diskHung   time.Duration       // Machine.DiskHung at the last tick
+		health     core.HostHealth     // Machine.Health at the last tick
+		heartbeats core.HeartbeatStats // Machine.HeartbeatStats at the last tick
 		history    History
 		ended      bool // Run has finished
 	}
@@ -116,7 +115,6 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.inbox.init()
 	h.replies.init()
 	h.shared.replicas = map[id.Group]*replica{}
-	h.shared.heard = map[id.UUID]time.Duration{}
 
 	h.machine = core.NewMachine(conf, self, log)
 	h.shared.health = h.machine.Health()
@@ -363,7 +361,6 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	h.shared.diskHung = h.machine.DiskHung()
 	h.shared.health = h.machine.Health()
 	h.shared.heartbeats = h.machine.HeartbeatStats()
-	maps.Insert(h.shared.heard, h.machine.Heard())
 	h.shared.Unlock()
 
 	if changed {
@@ -595,12 +592,4 @@ func (h *Host) notifyIfDiverged(fault error) {
 		default:
 		}
 	}
-}
-
-// SinceHeard returns the time since the last message from a directory, and false if there was none.
-func (h *Host) SinceHeard(u id.UUID) (time.Duration, bool) {
-	h.shared.Lock()
-	defer h.shared.Unlock()
-	at, ok := h.shared.heard[u]
-	return time.Since(h.start) - at, ok
 }

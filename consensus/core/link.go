@@ -1,7 +1,6 @@
 package core
 
 import (
-	"iter"
 	"slices"
 	"time"
 
@@ -53,18 +52,6 @@ func (m *Machine) peer(u id.UUID) *link {
 		m.peers[u] = l
 	}
 	return l
-}
-
-// Heard yields, in no particular order, each directory from which a frame has arrived, with the
-// time of the last arrival.
-func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
-	return func(yield func(id.UUID, time.Duration) bool) {
-		for u, l := range m.peers {
-			if l.heard && !yield(u, l.heardAt) {
-				return
-			}
-		}
-	}
 }
 
 // otherVoterHosts returns the other data hosts that vote in any of this host's groups.
