@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"unicode/utf8"
 )
 
 // CheckFormat is like Check, for bytes that other versions of the program read. The -golden flag
@@ -21,7 +20,7 @@ func CheckFormat(t testing.TB, name string, got []byte) (want []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Errorf("%s records a stable format, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/internals/format/README.md): %s",
+	t.Errorf("%s records a stable format, and -golden does not change it: keep a test that reads it, and record the new version of the format under another name (docs/internals/format/README.md):\n%s",
 		name, difference(got, want))
 	return want
 }
@@ -29,7 +28,7 @@ func CheckFormat(t testing.TB, name string, got []byte) (want []byte) {
 // preserves reports whether got equals recorded, or is a text listing that contains all lines of
 // recorded in order.
 func preserves(got, recorded []byte) bool {
-	if !utf8.Valid(recorded) || bytes.IndexByte(recorded, 0) >= 0 || !bytes.HasSuffix(recorded, []byte("\n")) {
+	if !isText(recorded) || !bytes.HasSuffix(recorded, []byte("\n")) {
 		return bytes.Equal(got, recorded)
 	}
 	for line := range bytes.Lines(got) {

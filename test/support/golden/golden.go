@@ -4,12 +4,14 @@ package golden
 
 import (
 	"bytes"
+	"encoding/hex"
 	"flag"
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/pmezard/go-difflib/difflib"
 )
 
 var rewrite = flag.Bool("golden", false, "rewrite the golden files; review the result with git diff")
@@ -31,13 +33,22 @@ func Check(t testing.TB, name string, got []byte) (want []byte) {
 	if bytes.Equal(got, want) {
 		return want
 	}
-	t.Errorf("%s differs (go test -golden rewrites it): %s", path, difference(got, want))
+	t.Errorf("%s differs (go test -golden rewrites it):\n%s", path, difference(got, want))
 	return want
 }
 
+// difference returns a unified diff from want to got. It compares hex dumps unless both are text.
 func difference(got, want []byte) string {
-	if utf8.Valid(got) && utf8.Valid(want) {
-		return fmt.Sprintf("got\n%s\nwant\n%s", got, want)
+	before, after := string(want), string(got)
+	if !isText(got) || !isText(want) {
+		before, after = hex.Dump(want), hex.Dump(got)
 	}
-	return fmt.Sprintf("got\n%x\nwant\n%x", got, want)
+	diff, _ := difflib.GetUnifiedDiffString(difflib.UnifiedDiff{ // cannot fail, because it writes to memory
+		A: difflib.SplitLines(before), FromFile: "want",
+		B: difflib.SplitLines(after), ToFile: "got",
+		Context: 2,
+	})
+	return diff
 }
+
+func isText(b []byte) bool { return utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 }
