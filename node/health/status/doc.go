@@ -8,6 +8,8 @@
 //
 // The package has no goroutine, clock or I/O; node/host collects its inputs. An Overview can
 // be seconds old, and two hosts can disagree. Elections and commits never depend on it.
+// A finding that needs the current time is not part of [Overview.Findings]. It takes the time as an argument,
+// like [Overview.BackupFindings], and node/alarms.go calls it.
 //
 // A host is identified by the UUID of its data directory, so comments call that identity a
 // "directory". Tags such as R48 cite docs/internals/quorum.md.
