@@ -5,7 +5,7 @@ GO     ?= go
 LINTER := tools/bin/golangci-lint
 BUILD  := $(shell git describe --always --tags --dirty --abbrev=12 2>/dev/null)
 
-# One set of flags, so that tests, programs and linter share what is compiled, in any clone.
+# One set of flags, so that tests, programs and linter share what is compiled, in any clone. CONTRIBUTING.md repeats it.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 # The packages ship static programs, so the tests use the same. Only the race detector needs cgo.
 export CGO_ENABLED := 0
@@ -103,9 +103,15 @@ check: build ## what CI runs; prints the time of each target
 	$(MAKE) -j2 timed-lint timed-sim
 	$(MAKE) -j1 $(addprefix timed-,test-long e2e race-core demo upgrade chaos console doctors life)
 
-# A variable such as RUN= would narrow a stage, which would then be recorded as passed.
+# A variable such as RUN=, or a flag such as -short in GOFLAGS, would narrow a stage, which would then be recorded as passed.
+# Make also takes variables from the environment, so NARROWING checks each one that this file reads. \x28 is a parenthesis.
+READ_VARIABLES = $(filter-out MAKE%,$(sort $(shell grep -ohP '\$$\x28(value )?\K[A-Z_]+' $(MAKEFILE_LIST))))
+NARROWING = $(strip $(filter-out TEST_SEED=%,$(MAKEOVERRIDES)) \
+	$(foreach name,$(READ_VARIABLES),$(if $(filter environment,$(origin $(name))),$(name)=$($(name)))) \
+	$(addprefix GOFLAGS=,$(filter-out -trimpath -vet=% -buildvcs=% -mod=% -modcacherw -p=%,$(GOFLAGS))))
+
 check-all: ## check, and all slower tests; installs their tools; resumes on the same clean commit; must pass before a release (root, Debian)
-	$(if $(filter-out TEST_SEED=%,$(MAKEOVERRIDES)),$(error check-all accepts no variable but TEST_SEED))
+	$(if $(NARROWING),$(error check-all accepts no variable but TEST_SEED: remove $(NARROWING)))
 	.ci/install all
 	CI=1 .ci/stage --resume $(CURDIR)/bin/checks $(MAKE) -j1 check check-slow
 
