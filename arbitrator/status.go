@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/web"
 )
 
@@ -320,6 +321,9 @@ func writeMetrics(w io.Writer, st Status) {
 		name := "tarbitrator_" + m.name
 		fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s %s\n%s %v\n", name, m.help, name, m.kind, name, m.value)
 	}
+
+	const info = "tarbitrator_build_info"
+	fmt.Fprintf(w, "# HELP %s 1, with the version of the program.\n# TYPE %s gauge\n%s{version=%q} 1\n", info, info, info, version.Build())
 }
 
 // writeClusterMetrics writes the gauges that have one series per cluster.

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
@@ -19,6 +20,7 @@ import (
 
 // collectHost writes the metrics of this host.
 func (n *Node) collectHost(t *api.Scrape) {
+	t.Gauge("tnode_build_info", "1, with the version of the program.").Sample(1, "version", version.Build())
 	t.Gauge("tnode_http_connections", "Open client connections.").Sample(float64(n.server.Connections()))
 	t.Gauge("tnode_stale_directory", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.").
 		Sample(oneIf(n.isStale()))
