@@ -4,6 +4,15 @@
 //
 // The package depends only on the standard library. No background work outlives the call that
 // started it, except for a ping.
+//
+// # Compatibility
+//
+// A program that connects, writes and queries keeps compiling with later releases, if it names the fields in its struct literals.
+// It needs [Config], [New], [Client.Exec], [Client.Query], [Client.Stream] and [Client.WriteLines].
+//
+// The rest of the package serves the commands of tnode. A declaration that is marked "Unstable" is outside the promise of
+// docs/reference/stability.md, and so are the fields and methods of a marked type. To monitor a cluster, use the
+// stable columns of SHOW, or the metrics.
 package client
 
 import (

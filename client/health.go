@@ -2,6 +2,8 @@ package client
 
 // Health holds a host's answers to the four questions of an operator. tnode status and the web
 // console print them.
+//
+// Unstable: it may change in any release.
 type Health struct {
 	Serving   Answer `json:"serving"`    // Is it serving?
 	Data      Answer `json:"data"`       // How safe is my data?
@@ -17,6 +19,8 @@ type Health struct {
 }
 
 // An Answer is a conclusion about a cluster or a machine.
+//
+// Unstable: it may change in any release.
 type Answer struct {
 	Level Level  `json:"level"`
 	Cause string `json:"cause,omitempty"` // a stable keyword for programs, such as "offline"; empty with LevelOK
@@ -25,9 +29,13 @@ type Answer struct {
 }
 
 // Level is the severity of an Answer.
+//
+// Unstable: it may change in any release.
 type Level string
 
 // The levels, in order of increasing severity.
+//
+// Unstable: it may change in any release.
 const (
 	LevelOK       Level = "ok"
 	LevelNotice   Level = "notice"

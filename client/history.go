@@ -4,6 +4,8 @@ import "time"
 
 // History is the response to GET /api/v1/history?span=DURATION&end=TIME. The span defaults to one
 // hour, and is at most 30 days. The end is an RFC 3339 time, and defaults to now.
+//
+// Unstable: it may change in any release.
 type History struct {
 	From time.Time     `json:"from"`
 	To   time.Time     `json:"to"`
@@ -18,6 +20,8 @@ type History struct {
 
 // HistorySeries is one metric of one data host. It has an element for each of History.Times, which is
 // nil if nothing was measured.
+//
+// Unstable: it may change in any release.
 type HistorySeries struct {
 	// Metric is one of these:
 	//
@@ -34,6 +38,8 @@ type HistorySeries struct {
 }
 
 // PastAlarm is an alarm that the responding host has raised.
+//
+// Unstable: it may change in any release.
 type PastAlarm struct {
 	Code  string `json:"code"`
 	Level string `json:"level"`

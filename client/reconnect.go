@@ -80,6 +80,8 @@ const defaultPort = "6041"
 
 // Set applies options of TDengine's JDBC driver, given as in a connection string:
 // key=value&key=value.
+//
+// Unstable: it may change in any release.
 func (r *Reconnect) Set(text string) error {
 	keys, err := url.ParseQuery(text)
 	if err != nil {
@@ -119,6 +121,8 @@ func (r *Reconnect) set(keys url.Values) error {
 }
 
 // EndPoints splits a list of hosts at commas and spaces, and adds port to each host that has none.
+//
+// Unstable: it may change in any release.
 func EndPoints(hosts, port string) (list []string) {
 	for host := range strings.FieldsFuncSeq(hosts, func(r rune) bool { return r == ',' || r == ' ' }) {
 		if _, _, err := net.SplitHostPort(host); err != nil {

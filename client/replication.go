@@ -15,6 +15,8 @@ import (
 // a sink. It has one stream per vgroup, and a task is one batch of a stream.
 
 // Replication is the status of a cluster's outgoing pipes and incoming streams.
+//
+// Unstable: it may change in any release.
 type Replication struct {
 	Pipes    []Pipe             `json:"pipes,omitempty"`    // sorted by name
 	Sources  []PipeSource       `json:"sources,omitempty"`  // incoming streams
@@ -22,6 +24,8 @@ type Replication struct {
 }
 
 // Values of PipeHealth.State, which indicates whether a pipe or stream is meant to run.
+//
+// Unstable: it may change in any release.
 const (
 	PipeEnabled  = "ENABLED"
 	PipeDisabled = "DISABLED" // disabled by an operator
@@ -29,6 +33,8 @@ const (
 )
 
 // Values of PipeHealth.Status, which describes the current activity of a pipe or stream.
+//
+// Unstable: it may change in any release.
 const (
 	PipeRunning     = "RUNNING" // the sink is up to date except for Diff
 	PipeDiscarding  = "DISCARDING"
@@ -47,6 +53,8 @@ const (
 //	ENABLED    INTERRUPTED   retrying after a failure, reconnecting, or without a vgroup leader
 //	STOPPED    INTERRUPTED   the sink has rejected MaxRefusals attempts in a row
 //	DISABLED   PAUSED        stopped by an operator; for a pipe, all its streams are
+//
+// Unstable: it may change in any release.
 type PipeHealth struct {
 	State       string `json:"state"`
 	Status      string `json:"status"`
@@ -62,6 +70,8 @@ type PipeHealth struct {
 func (h PipeHealth) Refused() string { return fmt.Sprintf("%d/%d", h.Refusals, h.MaxRefusals) }
 
 // Pipe is a row of SHOW PIPES, together with the pipe's streams, tasks and metrics.
+//
+// Unstable: it may change in any release.
 type Pipe struct {
 	Name string `json:"name"`
 	PipeHealth
@@ -76,6 +86,8 @@ type Pipe struct {
 }
 
 // PipeStream is the part of a pipe that replicates one vgroup.
+//
+// Unstable: it may change in any release.
 type PipeStream struct {
 	Database string `json:"database"`
 	Vgroup   uint32 `json:"vgroup"`
@@ -90,6 +102,8 @@ type PipeStream struct {
 }
 
 // PipeTask is one batch of a stream.
+//
+// Unstable: it may change in any release.
 type PipeTask struct {
 	Task         string    `json:"task"` // the task's name, made of its vgroup and first log entry
 	Database     string    `json:"database"`
@@ -104,6 +118,8 @@ type PipeTask struct {
 }
 
 // PipeMetrics holds the counters of a pipe. Each host counts its own share since it started.
+//
+// Unstable: it may change in any release.
 type PipeMetrics struct {
 	Tasks    int64   `json:"tasks"`         // completed tasks
 	MeanMs   float64 `json:"mean_ms"`       // mean duration of a task
@@ -123,6 +139,8 @@ type PipeMetrics struct {
 
 // PipeSource is an incoming stream from another cluster. Pipe, Cluster and From are empty until the
 // stream has completed a handshake with a host that is still running.
+//
+// Unstable: it may change in any release.
 type PipeSource struct {
 	Pipe      string    `json:"pipe"`    // the pipe's name in the source cluster
 	Cluster   string    `json:"cluster"` // the source cluster
@@ -136,6 +154,8 @@ type PipeSource struct {
 
 // IncomingDatabase is a database that a pipe of another cluster feeds. At a hub, it stands for one
 // site. Pipe, Cluster and From are as in PipeSource.
+//
+// Unstable: it may change in any release.
 type IncomingDatabase struct {
 	Database    string    `json:"database"`
 	Pipe        string    `json:"pipe"`
@@ -154,6 +174,8 @@ type IncomingDatabase struct {
 }
 
 // SiteHealth is the last report of a site to its hub. The hub cannot verify it.
+//
+// Unstable: it may change in any release.
 type SiteHealth struct {
 	At      time.Time `json:"at"` // when it arrived
 	Version string    `json:"version"`
@@ -164,6 +186,8 @@ type SiteHealth struct {
 }
 
 // Values of IncomingDatabase.State.
+//
+// Unstable: it may change in any release.
 const (
 	SourceConnected = "connected"
 	SourceLate      = "late"    // it has missed a contact
@@ -174,6 +198,8 @@ const (
 // Checksum holds counts and checksums of a database's contents. Clusters that hold the same writes
 // have equal checksums, regardless of their numbers of vgroups. Equal values that were written to
 // each cluster separately count as different writes.
+//
+// Unstable: it may change in any release.
 type Checksum struct {
 	Tables      uint64 `json:"tables"`      // includes super tables
 	Definitions uint64 `json:"definitions"` // checksum of their columns, in any order, and tags
@@ -184,12 +210,16 @@ type Checksum struct {
 // Checksum computes the checksum of a database. The server reads all rows with timestamps at or
 // after oldest, in the database's precision. Rows written concurrently may or may not be included.
 // Checksum requires READ on the database. All of the client's hosts must belong to one cluster.
+//
+// Unstable: it may change in any release.
 func (c *Client) Checksum(ctx context.Context, database string, oldest int64) (Checksum, error) {
 	return c.ChecksumBetween(ctx, database, oldest, math.MaxInt64)
 }
 
 // ChecksumBetween is like Checksum but covers only timestamps in [oldest, before). Use it to
 // exclude recent rows that may still be changing.
+//
+// Unstable: it may change in any release.
 func (c *Client) ChecksumBetween(ctx context.Context, database string, oldest, before int64) (Checksum, error) {
 	var sum Checksum
 	params := url.Values{"database": {database}, "oldest": {strconv.FormatInt(oldest, 10)}, "before": {strconv.FormatInt(before, 10)}}

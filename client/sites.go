@@ -12,6 +12,8 @@ import (
 
 // ReplicationMode is one host's view of the replication between the sites. It can be a few seconds
 // old. It covers all formed groups outside the trash, including the metadata.
+//
+// Unstable: it may change in any release.
 type ReplicationMode struct {
 	// State is the mode of the least safe group: sync (new writes reach all replicas), sync-recover
 	// (replicas are catching up), async (replicas are offline or missing) or unknown (no master).
@@ -30,6 +32,8 @@ type ReplicationMode struct {
 }
 
 // Site is the set of data hosts with the same label "dc".
+//
+// Unstable: it may change in any release.
 type Site struct {
 	Name    string   `json:"name"`
 	Primary bool     `json:"primary"`
@@ -47,6 +51,8 @@ type Site struct {
 
 // Switchover is a planned change of the primary site. It has succeeded if neither Moving nor
 // Failure is set.
+//
+// Unstable: it may change in any release.
 type Switchover struct {
 	Number  uint64 `json:"number"` // a later switchover has a larger number
 	From    string `json:"from"`
@@ -56,6 +62,8 @@ type Switchover struct {
 }
 
 // ReplicationMode returns the state of replication as seen from host.
+//
+// Unstable: it may change in any release.
 func (c *Client) ReplicationMode(ctx context.Context, host string) (*ReplicationMode, error) {
 	var m ReplicationMode
 	if err := c.getJSON(ctx, host, "/api/v1/replication_mode/status", c.config.TryTimeout, "replication mode", &m); err != nil {
@@ -65,11 +73,15 @@ func (c *Client) ReplicationMode(ctx context.Context, host string) (*Replication
 }
 
 // SafeSite is like Safe, for all data hosts of a site together.
+//
+// Unstable: it may change in any release.
 func (c *Client) SafeSite(ctx context.Context, host, site string) (*Verdict, error) {
 	return c.verdict(ctx, host, url.Values{"site": {site}})
 }
 
 // Check is the result of one pre-check of a switchover.
+//
+// Unstable: it may change in any release.
 type Check struct {
 	Name     string   `json:"name"` // the condition that must hold
 	Problems []string `json:"problems,omitempty"`
@@ -80,6 +92,8 @@ func (c Check) Failed() bool { return len(c.Problems) > 0 }
 
 // CheckSwitchover makes host run the pre-checks of a switchover to a site. It changes nothing, and
 // returns an *Error if the cluster has no primary site.
+//
+// Unstable: it may change in any release.
 func (c *Client) CheckSwitchover(ctx context.Context, host, to string) ([]Check, error) {
 	var checks []Check
 	err := c.getJSON(ctx, host, "/api/v1/switchover_check?to="+url.QueryEscape(to), c.config.Timeout, "pre-checks", &checks)
@@ -87,6 +101,8 @@ func (c *Client) CheckSwitchover(ctx context.Context, host, to string) ([]Check,
 }
 
 // SiteLink is a measurement of the connection to a host of another site.
+//
+// Unstable: it may change in any release.
 type SiteLink struct {
 	EndPoint      string        `json:"end_point"`
 	Site          string        `json:"site"`
@@ -96,6 +112,8 @@ type SiteLink struct {
 }
 
 // SiteLinks makes host measure its connections to other sites. It requires a super user.
+//
+// Unstable: it may change in any release.
 func (c *Client) SiteLinks(ctx context.Context, host string) ([]SiteLink, error) {
 	var links []SiteLink
 	err := c.getJSON(ctx, host, "/api/v1/site_links", c.config.Timeout, "site links", &links)

@@ -14,6 +14,8 @@ import (
 
 // Status is one host's view of the cluster. The host builds it from local state, so it is available
 // even when there is no master.
+//
+// Unstable: it may change in any release.
 type Status struct {
 	Dnode    uint32    `json:"dnode"` // the responding host
 	EndPoint string    `json:"end_point"`
@@ -56,6 +58,8 @@ type Status struct {
 }
 
 // SetupStep is one item of the checklist for production.
+//
+// Unstable: it may change in any release.
 type SetupStep struct {
 	Name    string    `json:"name"` // hosts, encryption, alerts, backup, collector, drill
 	Text    string    `json:"text"`
@@ -65,6 +69,8 @@ type SetupStep struct {
 }
 
 // Machine is a data host or the arbitrator.
+//
+// Unstable: it may change in any release.
 type Machine struct {
 	Name      string `json:"name"` // "dnode 1", "arbitrator"
 	EndPoint  string `json:"end_point"`
@@ -98,6 +104,8 @@ type Machine struct {
 }
 
 // Scrub is a host's progress in verifying its files.
+//
+// Unstable: it may change in any release.
 type Scrub struct {
 	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
 	Done     uint64    `json:"done_bytes,omitzero"`
@@ -109,6 +117,8 @@ type Scrub struct {
 }
 
 // Database is the status of a database, or of the metadata, aggregated over its groups.
+//
+// Unstable: it may change in any release.
 type Database struct {
 	Name     string   `json:"name"` // empty for the metadata
 	Replicas int      `json:"replicas"`
@@ -128,6 +138,8 @@ type Database struct {
 }
 
 // Alarm is an ongoing problem, with a description and the recommended action.
+//
+// Unstable: it may change in any release.
 type Alarm struct {
 	Code        string    `json:"code"`
 	Level       string    `json:"level"` // critical, warning, notice
@@ -139,6 +151,8 @@ type Alarm struct {
 }
 
 // Task is a cluster change in progress.
+//
+// Unstable: it may change in any release.
 type Task struct {
 	Object      string    `json:"object"` // "vgroup 3", "dnode 2"
 	Description string    `json:"description"`
@@ -147,6 +161,8 @@ type Task struct {
 }
 
 // Failover is a change of master.
+//
+// Unstable: it may change in any release.
 type Failover struct {
 	At    time.Time `json:"at"`   // when the new master took over, by its clock
 	From  string    `json:"from"` // empty if the new master has no record of a previous one
@@ -166,6 +182,8 @@ type Failover struct {
 
 // Status returns the cluster status from one host. If the host is starting or belongs to no cluster,
 // Status returns an *Error with that reason and does not wait.
+//
+// Unstable: it may change in any release.
 func (c *Client) Status(ctx context.Context, host string) (*Status, error) {
 	var s Status
 	if err := c.getJSON(ctx, host, "/api/v1/status", c.config.TryTimeout, "status", &s); err != nil {
@@ -200,6 +218,8 @@ func (c *Client) getJSON(ctx context.Context, host, path string, timeout time.Du
 }
 
 // Vnode is the state of one replica, as reported by its host.
+//
+// Unstable: it may change in any release.
 type Vnode struct {
 	Group      uint32 `json:"vgroup"`
 	Database   string `json:"database"`
@@ -216,6 +236,8 @@ type Vnode struct {
 }
 
 // Vnodes returns the replicas on one host. The request is never forwarded to another host.
+//
+// Unstable: it may change in any release.
 func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
 	var resp struct {
 		Vnodes []Vnode `json:"vnodes"`
@@ -242,9 +264,13 @@ func (c *Client) Ping(ctx context.Context, host string) error {
 }
 
 // CodeNoMachine is the error code for a name that matches no machine of the cluster, or several.
+//
+// Unstable: it may change in any release.
 const CodeNoMachine = 0x0118
 
 // Verdict is the result of checking whether a machine or a site can safely be shut down now.
+//
+// Unstable: it may change in any release.
 type Verdict struct {
 	// Blocks lists the databases that would refuse writes because of DEGRADE. If there are any, Safe
 	// is false even without Reasons.
@@ -264,6 +290,8 @@ type Verdict struct {
 // Safe asks host whether machine can safely be shut down. machine is a dnode ID, an endpoint, a host
 // name or "arbitrator". The host queries all other machines, which takes several seconds if one is
 // unresponsive.
+//
+// Unstable: it may change in any release.
 func (c *Client) Safe(ctx context.Context, host, machine string) (*Verdict, error) {
 	return c.verdict(ctx, host, url.Values{"host": {machine}})
 }

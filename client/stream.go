@@ -123,6 +123,8 @@ type exchange struct {
 
 // ErrRowLimit ends a Stream that has as many rows as the restfulRowLimit of a host of release 0.3.0.
 // The host omits any further rows without an error.
+//
+// Unstable: it may change in any release.
 var ErrRowLimit = errors.New("the host's restfulRowLimit was reached")
 
 // nextChecked is like next, but returns ErrRowLimit at the end of a result that may be truncated.
@@ -169,17 +171,23 @@ const codeNoVgroup = 0x0332
 
 // Get requests an API path other than the SQL endpoint, failing over between hosts, and returns the
 // response body. Timeout applies to each read, not to the whole body. The caller must close the body.
+//
+// Unstable: it may change in any release.
 func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodGet, path, nil, true)
 }
 
 // Post is like Get but sends a POST with body. The request may be sent more than once.
+//
+// Unstable: it may change in any release.
 func (c *Client) Post(ctx context.Context, path string, body []byte) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodPost, path, body, true)
 }
 
 // PostOnce is like Post, but stops retrying once every host has been tried and at least one has
 // rejected the request.
+//
+// Unstable: it may change in any release.
 func (c *Client) PostOnce(ctx context.Context, path string, body []byte) (io.ReadCloser, error) {
 	return c.transfer(ctx, http.MethodPost, path, body, false)
 }
