@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -126,5 +127,21 @@ func TestRetentionPin(t *testing.T) {
 	must(t, v.EnsureRemovalsReplicate(t.Context(), true))
 	if on, _ := v.OutgoingPipes(); !on {
 		t.Error("removals are not replicated")
+	}
+}
+
+// A resync scans the tables that exist at its first entry, and the log supplies the later ones. No table may fall between the two.
+func TestPageEndsWithTheTableOfItsEntry(t *testing.T) {
+	a, _ := newSites(t)
+	a.run(op.CreateTable{Name: "first", Columns: createPumps.Columns})
+	created := a.Applied()
+	a.run(op.CreateTable{Name: "second", Columns: createPumps.Columns})
+
+	for upTo, want := range map[id.Index]int{created - 1: 0, created: 1, a.Applied(): 2} {
+		page := vtest.LiveView(t, a).OpenPage(0, 10, upTo, block.Range{}.OrAllTime())
+		page.Rows.Close()
+		if len(page.Tables) != want {
+			t.Errorf("up to entry %d, with the first table at %d: got %d tables, want %d", upTo, created, len(page.Tables), want)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package host
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
 	"testing"
 
@@ -136,4 +137,18 @@ func TestDroppedHostCallsAreRejected(t *testing.T) {
 			t.Errorf("a View pushed by a dropped host was accepted: %v", err)
 		}
 	})
+}
+
+// A host also looks up spare and new arbitrators. The status must not blame the current one for their errors.
+func TestOnlyTheCurrentArbitratorsErrorIsKept(t *testing.T) {
+	view := &meta.View{}
+	view.Arbitrator.EndPoint = "w:6042"
+	h := &Host{}
+	h.view.Store(view)
+
+	h.recordArbitratorLookup("w:6042", peer.ErrNeedsKey)
+	h.recordArbitratorLookup("spare:6042", peer.ErrOtherCluster)
+	if got := h.arbitratorErr.Load(); got == nil || !errors.Is(*got, peer.ErrNeedsKey) {
+		t.Error("the error of the current arbitrator was not kept")
+	}
 }

@@ -37,3 +37,24 @@ func TestLimitsOfWidth(t *testing.T) {
 		}
 	}
 }
+
+// Apply refuses a wide schema in entries from before wide tables, so all releases must agree on the limits.
+func TestWideBeginsAboveTheDeclaredLimits(t *testing.T) {
+	text := func(name string, bytes int) sql.Column {
+		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: bytes - 2} // two bytes hold the length
+	}
+	ts := sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}
+	for _, c := range []struct {
+		rowBytes, tagBytes int
+		wide               bool
+	}{
+		{sql.NarrowRowBytes, sql.NarrowTagBytes, false},
+		{sql.NarrowRowBytes + 1, sql.NarrowTagBytes, true},
+		{sql.NarrowRowBytes, sql.NarrowTagBytes + 1, true},
+	} {
+		s := NewSchema([]sql.Column{ts, text("v", c.rowBytes-ts.Length)}, []sql.Column{text("id", c.tagBytes)}, 1, 1)
+		if s.IsWide() != c.wide {
+			t.Errorf("%+v: got wide %t", c, s.IsWide())
+		}
+	}
+}
