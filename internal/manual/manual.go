@@ -49,16 +49,25 @@ func topicOf(file string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(name, "guides/"), ".md")
 }
 
-var link = regexp.MustCompile(`(!?)\[([^\[\]]*)\]\(([^)#:]*)(#[^)]*)?\)`)
+var (
+	link    = regexp.MustCompile(`(!?)\[([^\[\]]*)\]\(([^)#:]*)(#[^)]*)?\)`)
+	comment = regexp.MustCompile(` ?<!--.*?-->`)
+)
 
 // Read returns the Markdown of a topic, and reports whether it exists. The target of each link within
 // the manual becomes linkPrefix and a topic, and that of an image its path below docs. A link to any
-// other file becomes text.
+// other file becomes text. Comments are removed.
 func (m Manual) Read(topic, linkPrefix string) (string, bool) {
+	text := m.readWithComments(topic, linkPrefix)
+	return comment.ReplaceAllString(text, ""), text != ""
+}
+
+// readWithComments is like Read, but keeps comments. The result is empty if the topic does not exist.
+func (m Manual) readWithComments(topic, linkPrefix string) string {
 	name, anchor, _ := strings.Cut(topic, "#")
 	p := m[name]
 	text, _ := Extract(p.text, anchor)
-	text = link.ReplaceAllStringFunc(text, func(match string) string {
+	return link.ReplaceAllStringFunc(text, func(match string) string {
 		parts := link.FindStringSubmatch(match)
 		isImage, label, relative, fragment := parts[1] != "", parts[2], parts[3], parts[4]
 		file := path.Join(p.dir, relative)
@@ -74,7 +83,6 @@ func (m Manual) Read(topic, linkPrefix string) (string, bool) {
 		}
 		return fmt.Sprintf("[%s](%s)", label, linkPrefix+target+fragment)
 	})
-	return text, text != ""
 }
 
 // A Section is a heading and the text up to the next one.

@@ -14,10 +14,12 @@ import (
 
 // This file ranks sections by BM25F (Robertson and Zaragoza, "The Probabilistic Relevance Framework", 2009).
 // It has no table of synonyms. A symptom on the troubleshooting page counts as text of the sections
-// that its row links to, so that page is the place for the words that operators use.
+// that its row links to, so that page is the place for the words that operators use. Words that
+// would only burden a reader stand there in a comment: "A disk has failed. <!-- drive SSD died -->".
 //
 // A pasted error consists mostly of timestamps, addresses and common words, which would decide its
 // ranking. So if a query contains an error that a symptom quotes, that row's sections come first.
+// The section of the error's code follows them; it is found by the code, or by a text that it quotes.
 // That does not apply to a question in plain words, such as "arbitrator connection refused", in which each word counts.
 
 // Troubleshooting is the topic of the page that lists symptoms. It is shown if a search has no hit.
@@ -46,7 +48,8 @@ type Index struct {
 	entries  []entry
 	stems    map[string]string    // of each word in the manual
 	postings map[string][]posting // by stem
-	errors   []quotedError        // in the order of the troubleshooting page
+	quoted   []quotedError        // by the symptoms, in the order of the troubleshooting page
+	coded    []quotedError        // by the sections of the error codes
 }
 
 // A quotedError is a part of an error message, in lower case, and an entry that explains the error.
@@ -94,7 +97,10 @@ func NewIndex(m Manual) *Index {
 	symptomText := map[string]string{} // by topic
 	for _, s := range m.symptoms() {
 		symptomText[s.topic] += s.text
-		x.addErrors(s)
+		x.quoted = append(x.quoted, x.errorsOf(s)...)
+	}
+	for _, s := range m.errorTexts() {
+		x.coded = append(x.coded, x.errorsOf(s)...)
 	}
 
 	for i, e := range x.entries {
@@ -113,8 +119,7 @@ type symptom struct{ text, topic string }
 // symptoms returns a symptom for each link in the tables of the troubleshooting page, in their order.
 func (m Manual) symptoms() []symptom {
 	var symptoms []symptom
-	text, _ := m.Read(Troubleshooting, "")
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(m.readWithComments(Troubleshooting, "")) {
 		row, isRow := strings.CutPrefix(line, "|")
 		if !isRow {
 			continue
@@ -129,17 +134,23 @@ func (m Manual) symptoms() []symptom {
 
 var codeSpan = regexp.MustCompile("`([^`]*)`")
 
-// addErrors indexes the errors that a symptom quotes as code. A single word, such as KEEP, is not an error.
-func (x *Index) addErrors(s symptom) {
-	i := slices.IndexFunc(x.entries, func(e entry) bool { return e.topic == s.topic })
+// entryOf returns the index of a topic's entry, or -1.
+func (x *Index) entryOf(topic string) int32 {
+	return int32(slices.IndexFunc(x.entries, func(e entry) bool { return e.topic == topic }))
+}
+
+// errorsOf returns the errors that a symptom quotes as code. A single word, such as KEEP, is not an error.
+func (x *Index) errorsOf(s symptom) (quoted []quotedError) {
+	i := x.entryOf(s.topic)
 	if i < 0 {
-		return
+		return nil
 	}
 	for _, span := range codeSpan.FindAllStringSubmatch(s.text, -1) {
 		if strings.ContainsAny(span[1], " _") {
-			x.errors = append(x.errors, quotedError{strings.ToLower(span[1]), int32(i)})
+			quoted = append(quoted, quotedError{strings.ToLower(span[1]), i})
 		}
 	}
+	return quoted
 }
 
 // add indexes one field of an entry. Entries must be added in ascending order.
@@ -240,10 +251,25 @@ func (x *Index) Search(query string) []Hit {
 }
 
 // entriesForErrors returns the entries that explain an error in query, without duplicates.
-func (x *Index) entriesForErrors(query string) (entries []int32) {
+func (x *Index) entriesForErrors(query string) []int32 {
 	query = strings.ToLower(query[:min(len(query), maxErrorBytes)])
+	entries := appendMatches(nil, x.quoted, query)
+
+	// Several codes can share a text, so the code decides if the query has one.
+	ofCode := x.entryOf(firstErrorTopic(query))
+	if ofCode < 0 {
+		return appendMatches(entries, x.coded, query)
+	}
+	if !slices.Contains(entries, ofCode) {
+		entries = append(entries, ofCode)
+	}
+	return entries
+}
+
+// appendMatches appends the entries of those errors that query contains, unless entries already has them.
+func appendMatches(entries []int32, quoted []quotedError, query string) []int32 {
 	isPasted := strings.ContainsAny(query, ":_")
-	for _, e := range x.errors {
+	for _, e := range quoted {
 		matches := query == e.text
 		if isPasted {
 			matches = strings.Contains(query, e.text)
@@ -257,7 +283,7 @@ func (x *Index) entriesForErrors(query string) (entries []int32) {
 
 // bestLine returns the first line below the heading that has the most of the stems.
 func (x *Index) bestLine(s Section, stems []string) (best string) {
-	_, body, _ := strings.Cut(s.Text, "\n")
+	_, body, _ := strings.Cut(comment.ReplaceAllString(s.Text, ""), "\n")
 	most := -1
 	for line := range strings.Lines(strings.TrimSpace(body)) {
 		found := map[string]bool{}

@@ -10,6 +10,11 @@ import (
 
 func indexOf(t *testing.T, pages map[string]string) *Index {
 	t.Helper()
+	return NewIndex(load(t, pages))
+}
+
+func load(t *testing.T, pages map[string]string) Manual {
+	t.Helper()
 	tree := fstest.MapFS{}
 	for name, text := range pages {
 		tree[name+".md"] = &fstest.MapFile{Data: []byte(text)}
@@ -18,7 +23,7 @@ func indexOf(t *testing.T, pages map[string]string) *Index {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return NewIndex(m)
+	return m
 }
 
 // In each case, the order of the topics is the reverse of the order that breaks ties.
@@ -82,6 +87,43 @@ func TestQuotedErrors(t *testing.T) {
 		if !slices.Equal(got, strings.Fields(c.want)) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestErrorCodes(t *testing.T) {
+	x := indexOf(t, map[string]string{
+		"a": "# A",
+		ErrorCodes: "# E\n### 0x0001\nnot `a quote`\n- Text: `is here`\n" +
+			"### 0x00AB\n- Text: `it is here` or `is there`\n",
+		"guides/repair/troubleshooting": "# Troubleshooting\n## Errors\n| `is there` | [A](../../a.md) |\n",
+	})
+	for name, c := range map[string]struct{ query, want string }{
+		"short code":              {"ERROR (0xab)", "#0x00ab"},
+		"decimal code":            {`{"desc":"x","code":171}`, "#0x00ab"},
+		"unknown code":            {"0xac: is here", "#0x0001"},
+		"an address is no code":   {"0x00ab0000", ""},
+		"the longer text first":   {"x: it is here", "#0x00ab #0x0001"},
+		"the code over the text":  {"x: it is here (0x1)", "#0x0001"},
+		"a symptom over the code": {"x: is there (0xab)", "a #0x00ab"},
+	} {
+		var got []string
+		for _, hit := range x.Search(c.query) {
+			got = append(got, strings.TrimPrefix(hit.Topic, ErrorCodes))
+		}
+		if want := strings.Fields(c.want); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestCommentsAreSearchedButNotShown(t *testing.T) {
+	const symptoms = "# Troubleshooting\n## Leaks\n| A pump leaks. <!-- drips --> | [Seal](../../d.md) <!-- x --> |\n"
+	pages := map[string]string{"d": "# D\n<!-- generated -->\n", "guides/repair/troubleshooting": symptoms}
+	if hits := indexOf(t, pages).Search("drip"); !slices.Equal(hits, []Hit{{"d", "D", ""}}) {
+		t.Errorf("got %q", hits)
+	}
+	if text, _ := load(t, pages).Read(Troubleshooting, ""); !strings.HasSuffix(text, "| A pump leaks. | [Seal](d) |\n") {
+		t.Errorf("got %q", text)
 	}
 }
 

@@ -35,7 +35,7 @@ func TestHelp(t *testing.T) {
 		p.visit("Concepts")
 		p.expectImages()
 		p.visit("Contents")
-		p.visit("The web console")
+		p.visit("Use the web console")
 		p.expectImages()
 		p.visit("Troubleshooting")
 		p.capture(device + "-help-tables")
