@@ -43,9 +43,11 @@ func TestFromOtherReplication(t *testing.T) {
 	g := twoSingleHosts(t)
 	a, b, host := g.a, g.b, g.a.Hosts[0]
 	next := tableCommands(t, "taosx-iotdb-and-dolphindb")
+	a.Run(t, "CREATE USER app PASS 'a long password'")
 
 	host.Run(t, next(), "pipe twin from b.example.com", "Running")
 	converge(t, a, b, 100)
+	b.AwaitRows(t, "SHOW USERS", "name=app") // otherwise applications cannot fail over
 	host.Run(t, next(), "twin", "plant")
 	host.Run(t, next(), "diff", "plant")
 

@@ -101,8 +101,11 @@ func (m *Machine) Run(t *testing.T, script string, words ...string) string {
 }
 
 // WithPassword returns a script that runs command on a terminal, and answers its prompt with Password.
-func WithPassword(command string) string {
-	return fmt.Sprintf("script -qec '%s' /dev/null <<<'%s'", strings.ReplaceAll(command, "'", `'\''`), Password)
+func WithPassword(command string) string { return Typing(Password, command) }
+
+// Typing is like WithPassword, with any answer.
+func Typing(answer, command string) string {
+	return fmt.Sprintf("script -qec '%s' /dev/null <<<'%s'", strings.ReplaceAll(command, "'", `'\''`), answer)
 }
 
 // Path returns the path at which the test finds a file of the machine.

@@ -73,6 +73,7 @@ type Site struct {
 	Arbitrator *Machine // nil for a single host
 
 	network *Network
+	rig     *rig.Rig
 	init    string
 }
 
@@ -88,25 +89,36 @@ func (n *Network) Install(init string) *Site {
 	}
 	n.rigs = append(n.rigs, r)
 
-	s := &Site{network: n, init: init}
+	s := &Site{network: n, rig: r, init: init}
 	words := strings.Fields(init)
 	for i, word := range words {
 		if !strings.HasSuffix(word, ".example.com") {
 			continue
 		}
 		if words[i-1] == "--arbitrator" {
-			s.Arbitrator = n.boot(word, r.Address(rig.Arbitrator), r.Namespace(rig.Arbitrator))
-			s.Arbitrator.Service = s.Arbitrator.Process(t, "tarbitrator", "--data-dir", "/var/lib/tarbitrator").Start()
-			continue
+			s.StartArbitrator(word)
+		} else {
+			s.BootHost(word)
 		}
-		place := rig.AllMachines[len(s.Hosts)]
-		host := n.boot(word, r.Address(place), r.Namespace(place))
-		host.Service = host.Process(t, "tnode", "start")
-		s.Hosts = append(s.Hosts, host)
 	}
 
 	s.createCluster(t)
 	return s
+}
+
+// StartArbitrator boots the machine of the arbitrator, and starts its service.
+func (s *Site) StartArbitrator(name string) {
+	s.Arbitrator = s.network.boot(name, s.rig.Address(rig.Arbitrator), s.rig.Namespace(rig.Arbitrator))
+	s.Arbitrator.Service = s.Arbitrator.Process(s.network.t, "tarbitrator", "--data-dir", "/var/lib/tarbitrator").Start()
+}
+
+// BootHost boots the machine of the first or second data host. It neither configures nor starts its service.
+func (s *Site) BootHost(name string) *Machine {
+	place := rig.AllMachines[len(s.Hosts)]
+	host := s.network.boot(name, s.rig.Address(place), s.rig.Namespace(place))
+	host.Service = host.Process(s.network.t, "tnode", "start")
+	s.Hosts = append(s.Hosts, host)
+	return host
 }
 
 // Reinstall erases the data hosts, and installs the site again. It gets a new CA.
