@@ -43,11 +43,11 @@ func sharesOf(groups *client.Rows) (s shares) {
 
 func (s shares) String() string {
 	var replicas, leaders string
-	for i, h := range s {
-		replicas += fmt.Sprintf("  %c %d", 'A'+i, h.replicas)
-		leaders += fmt.Sprintf("  %c %d", 'A'+i, h.leaders)
+	for _, h := range s {
+		replicas += fmt.Sprintf(" %2d", h.replicas)
+		leaders += fmt.Sprintf(" %2d", h.leaders)
 	}
-	return "replicas" + replicas + "     leaders" + leaders
+	return fmt.Sprintf("dnodes 1 to %d:  replicas%s     leaders%s", len(s), replicas, leaders)
 }
 
 // checkBalanced returns errNotBalanced unless every host has at least half of an equal share of replicas

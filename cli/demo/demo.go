@@ -189,10 +189,10 @@ func (s *scenario) bootstrap(ctx context.Context, schema ...string) error {
 	return s.exec(ctx, schema...)
 }
 
-// admit waits until host A has bootstrapped the cluster, and runs CREATE DNODE for other hosts.
+// admit waits until dnode 1 has bootstrapped the cluster, and runs CREATE DNODE for other hosts.
 func (s *scenario) admit(ctx context.Context, others ...*process) error {
 	a := s.rig.hosts[0]
-	err := await(ctx, "host A bootstraps a cluster", startTimeout, func(ctx context.Context) (bool, error) {
+	err := await(ctx, "dnode 1 bootstraps a cluster", startTimeout, func(ctx context.Context) (bool, error) {
 		err := s.client.Ping(ctx, a.http)
 		return err == nil, err
 	})
@@ -233,7 +233,7 @@ func (s *scenario) exec(ctx context.Context, statements ...string) error {
 
 // awaitPaired waits until both hosts replicate the metadata and all three machines are ready.
 func (s *scenario) awaitPaired(ctx context.Context) error {
-	return await(ctx, "host B joins and the arbitrator responds", startTimeout, func(ctx context.Context) (bool, error) {
+	return await(ctx, "dnode 2 joins and the arbitrator responds", startTimeout, func(ctx context.Context) (bool, error) {
 		mnodes, err := s.client.Query(ctx, "SHOW MNODES")
 		if err != nil {
 			return false, err
@@ -399,11 +399,11 @@ func (r *rig) keptHelp(query string, writer *process) string {
 		return fmt.Sprintf("%s %s -h %s -P %s%s", at.path, command, host, port, more)
 	}
 	return fmt.Sprintf(`
-The cluster is still running, and receives this machine's metrics. Open the console of host B:
+The cluster is still running, and receives this machine's metrics. Open the console of dnode 2:
 
   %s
 
-Watch it while you try these commands, which kill host A and start it again:
+Watch it while you try these commands, which kill dnode 1 and start it again:
 
   %s
 
@@ -445,13 +445,13 @@ func (s *scenario) verify(ctx context.Context) error {
 	}
 	shares, groups := c.shares(), c.byGroup()
 	for i, h := range s.rig.hosts {
-		s.logf("rows in %s       %d in its own replicas", h.name, shares[i].rows)
+		s.logf("rows in %s      %d in its own replicas", h.name, shares[i].rows)
 	}
 	equal := true
 	for _, a := range c[0] {
 		b := groups[a.Group][1]
 		equal = equal && a.Digest == b.Digest
-		s.logf("group %-3d            applied %d: digest %.16s… on A, %.16s… on B", a.Group, a.Applied, a.Digest, b.Digest)
+		s.logf("group %-3d            applied %d: digest %.16s… on dnode 1, %.16s… on dnode 2", a.Group, a.Applied, a.Digest, b.Digest)
 	}
 	s.logf("lost                 %d", lost)
 	if lost > 0 || !equal || min(shares[0].rows, shares[1].rows) < uint64(total) {

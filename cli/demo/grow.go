@@ -125,7 +125,7 @@ func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 }
 
 func (s *scenario) printPlan(plan *client.Rows) {
-	s.logf("SHOW BALANCE PLAN (hosts A to D are dnodes 1 to 4)")
+	s.logf("SHOW BALANCE PLAN")
 	for i := range plan.Data {
 		cell := func(name string) string { return plan.Text(i, plan.Index(name)) }
 		bytes, _ := plan.Int(i, plan.Index("bytes"))

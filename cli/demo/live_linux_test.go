@@ -81,7 +81,7 @@ func TestLiveView(t *testing.T) {
 		offline := func(name string) *process { return &process{name: name, listen: "127.0.0.1:1", http: "127.0.0.1:1"} }
 		s := &scenario{
 			config: Config{Out: out}, journal: newJournal(out), client: c,
-			rig: &rig{arbitrator: offline("arbitrator"), hosts: []*process{offline("host A"), offline("host B")}},
+			rig: &rig{arbitrator: offline("arbitrator"), hosts: []*process{offline("dnode 1"), offline("dnode 2")}},
 		}
 		return s, s.startLiveView(context.Background())
 	}

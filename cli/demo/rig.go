@@ -78,12 +78,13 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 	}
 
 	for i := range r.hosts {
-		name := string(rune('A' + i))
+		// The scenarios admit the hosts in this order, so the console and tnode status use the same numbers.
+		name := fmt.Sprint("dnode", i+1)
 		file := filepath.Join(dir, name+".cfg")
 		first := arbitratorPorts + hostPorts*i
 		serverIndex, httpIndex, gossipIndex := first, first+1, first+2
 		h := &process{
-			name: "host " + name, keep: keep, path: tnode, args: []string{"start", "-c", file},
+			name: fmt.Sprint("dnode ", i+1), keep: keep, path: tnode, args: []string{"start", "-c", file},
 			listen: at(serverIndex), http: at(httpIndex), log: filepath.Join(dir, name+".log"),
 		}
 		r.hosts[i] = h

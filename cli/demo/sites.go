@@ -14,7 +14,7 @@ import (
 // This file is the scenario of tnode demo sites. It kills the primary site, restarts it, and then
 // switches over to the other site. Meanwhile a sites.Load writes numbered rows, to detect any loss.
 
-// hostSites holds the sites of hosts A to D.
+// hostSites holds the sites of dnodes 1 to 4.
 var hostSites = []string{"a", "a", "b", "b"}
 
 const (
@@ -57,7 +57,7 @@ func (s *scenario) bootstrapSites(ctx context.Context) error {
 	if err := s.start(append([]*process{s.rig.arbitrator}, s.rig.hosts...)...); err != nil {
 		return err
 	}
-	s.logf("hosts A and B are in site a, hosts C and D in site b")
+	s.logf("dnodes 1 and 2 are in site a, dnodes 3 and 4 in site b")
 	if err := s.admit(ctx, s.rig.hosts[1:]...); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (s *scenario) killSite(ctx context.Context) error {
 			return err
 		}
 	}
-	s.logf("SIGKILL hosts A and B, the whole primary site")
+	s.logf("SIGKILL dnodes 1 and 2, the whole primary site")
 	if err := s.awaitMasters(ctx, "b", "async"); err != nil {
 		return err
 	}
@@ -111,12 +111,12 @@ func (s *scenario) switchOver(ctx context.Context) error {
 	return err
 }
 
-// sitesTool returns a tool that queries host D, which is never killed.
+// sitesTool returns a tool that queries dnode 4, which is never killed.
 func (s *scenario) sitesTool() *sites.Tool {
 	return &sites.Tool{Client: s.client, Hosts: []string{s.rig.hosts[3].http}, Out: s.journal}
 }
 
-// awaitMasters waits until host D reports all masters in one site, and the given replication mode.
+// awaitMasters waits until dnode 4 reports all masters in one site, and the given replication mode.
 func (s *scenario) awaitMasters(ctx context.Context, site, mode string) error {
 	const groups = sitesVgroups + 1 // and the metadata
 	what := fmt.Sprintf("all %d masters are in site %s, mode %s", groups, site, mode)

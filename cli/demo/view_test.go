@@ -18,9 +18,9 @@ func recoveredView() *view {
 		now: now, elapsed: 20 * time.Second, service: "degraded", mode: "sync-recover", arbitratorState: "releasing",
 		rows: 31_800, stall: 131 * time.Millisecond, stallSinceKill: 131 * time.Millisecond, arbBytes: 412.4,
 		processes: []shownProcess{
-			{"host A", "127.0.0.1:34567", 4712, "slave"}, {"host B", "127.0.0.1:34569", 4713, "master"}, {"arbitrator", "127.0.0.1:34571", 0, ""},
+			{"dnode 1", "127.0.0.1:34567", 4712, "slave"}, {"dnode 2", "127.0.0.1:34569", 4713, "master"}, {"arbitrator", "127.0.0.1:34571", 0, ""},
 		},
-		processEvents: []processEvent{{now.Add(-6 * time.Second), "host A", true}, {now.Add(-2 * time.Second), "host A", false}, {now.Add(-time.Second), "arbitrator", true}, {now.Add(-250 * time.Millisecond), "arbitrator", false}, {now.Add(-time.Hour), "host B", true}},
+		processEvents: []processEvent{{now.Add(-6 * time.Second), "dnode 1", true}, {now.Add(-2 * time.Second), "dnode 1", false}, {now.Add(-time.Second), "arbitrator", true}, {now.Add(-250 * time.Millisecond), "arbitrator", false}, {now.Add(-time.Hour), "dnode 2", true}},
 	}
 	for i := range 48 {
 		n := int64(400 + 10*(i%5))
@@ -48,7 +48,7 @@ func TestFrame(t *testing.T) {
 		{"too_small", 40, 6, func(*view) {}},
 		{"tiny", 10, 1, func(*view) {}},
 		{"begin", 80, 24, func(v *view) {
-			*v = view{now: v.now, arbBytes: -1, stallSinceKill: -1, processes: []shownProcess{{"host A", "127.0.0.1:34567", 4712, ""}}, events: v.events[:1]}
+			*v = view{now: v.now, arbBytes: -1, stallSinceKill: -1, processes: []shownProcess{{"dnode 1", "127.0.0.1:34567", 4712, ""}}, events: v.events[:1]}
 		}},
 		{"no_master", 80, 24, func(v *view) { v.service, v.mode, v.arbitratorState = "none", "unknown", "" }},
 	} {
