@@ -169,7 +169,7 @@ func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 // only during the call, but the result may refer to them.
 type valueFunc func(v []sql.Value) sql.Value
 
-// bytesPerCancelCheck is the amount of text that perValue processes between cancellation checks.
+// bytesPerCancelCheck is the amount of text that a node processes between cancellation checks.
 const bytesPerCancelCheck = 4096
 
 // perValue returns a node that calls f for each row. It serves the operations that have no kernel
@@ -219,8 +219,13 @@ func borrow(v *sql.Values, row int) sql.Value {
 	if !isBytes(v.Type) || v.Nulls.Get(row) {
 		return v.Value(row)
 	}
+	return sql.Value{Type: v.Type, Text: borrowText(v, row)}
+}
+
+// borrowText is like borrow, for a column of texts. It does not tell NULL from a text.
+func borrowText(v *sql.Values, row int) string {
 	b := v.Bytes(row)
-	return sql.Value{Type: v.Type, Text: unsafe.String(unsafe.SliceData(b), len(b))}
+	return unsafe.String(unsafe.SliceData(b), len(b))
 }
 
 // strict is like perValue, but yields NULL without calling f if an argument is NULL.

@@ -31,13 +31,7 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 
 	if e.Op == sql.OpLike || e.Op == sql.OpNotLike {
 		foldsAll := x.Column.Type != sql.TypeVarchar
-		return c.strict(boolType, args, func(v []sql.Value) sql.Value {
-			s, pattern := v[0].Text, v[1].Text
-			if foldsAll {
-				s, pattern = strings.ToLower(s), strings.ToLower(pattern)
-			}
-			return sql.Bool(Like(s, pattern, c.isCancelled) == (e.Op == sql.OpLike))
-		}), nil
+		return c.like(args[0], args[1], e.Op == sql.OpLike, foldsAll), nil
 	}
 
 	re, err := c.compileRegexp(args[1])
@@ -47,6 +41,62 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	return c.strict(boolType, args, func(v []sql.Value) sql.Value {
 		return sql.Bool(re.MatchString(v[0].Text) == (e.Op == sql.OpMatch))
 	}), nil
+}
+
+// like returns a node that reports whether the result of x LIKE y is want. With foldsAll, it ignores the
+// case of all letters. It is a kernel, because free text has no dictionary and is matched row by row.
+func (env *Env) like(x, y *Expr, want, foldsAll bool) *Expr {
+	if x.isNull() || y.isNull() {
+		return env.null(boolType)
+	}
+
+	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+		texts := x.Eval(b)
+		var patterns *sql.Values // nil for a constant, which Eval would copy for each row
+		if !y.isConstant {
+			patterns = y.Eval(b)
+		}
+
+		results := alloc.Extend(out.Memory, &out.Ints, b.Rows)
+		work := 0
+		for i := range results {
+			s, pattern := borrowText(texts, i), y.value.Text
+			if patterns != nil {
+				pattern = borrowText(patterns, i)
+			}
+
+			work += 1 + len(s) + len(pattern)
+			if work > bytesPerCancelCheck {
+				work = 0
+				if env.isCancelled() {
+					clear(results[i:])
+					break
+				}
+			}
+
+			if foldsAll {
+				s, pattern = foldBeyondASCII(s), foldBeyondASCII(pattern)
+			}
+			results[i] = bit(Like(s, pattern, env.isCancelled) == want)
+		}
+
+		copyNulls(out, texts)
+		if patterns != nil {
+			copyNulls(out, patterns)
+		}
+	})
+}
+
+// foldBeyondASCII returns s in lower case. It saves the copy if s is all ASCII, whose case Like ignores anyway.
+func foldBeyondASCII(s string) string {
+	var bits byte
+	for i := range len(s) {
+		bits |= s[i]
+	}
+	if bits < utf8.RuneSelf {
+		return s
+	}
+	return strings.ToLower(s)
 }
 
 // Limits on regular expressions. The length of a pattern does not bound its cost, because a{1000}
@@ -118,7 +168,8 @@ func Like(s, pattern string, cancelled func() bool) bool {
 		}
 		retryText += textBytes
 		if b := pattern[retryPattern]; b != '_' && b != '\\' {
-			for retryText < len(s) && lowerASCII(s[retryText]) != lowerASCII(b) {
+			// Ignoring the case bit also stops at some bytes that are not letters. matchOne rejects those.
+			for retryText < len(s) && s[retryText]|caseBit != b|caseBit {
 				retryText++
 			}
 		}
@@ -148,9 +199,12 @@ func matchOne(s, pattern string) (textBytes, patternBytes int) {
 	return 0, 0
 }
 
+// caseBit is the difference between an ASCII letter in upper and in lower case.
+const caseBit = 0x20
+
 func lowerASCII(b byte) byte {
 	if 'A' <= b && b <= 'Z' {
-		return b | 0x20
+		return b | caseBit
 	}
 	return b
 }

@@ -15,6 +15,7 @@ func TestLike(t *testing.T) {
 		{"abc", "abc", true}, {"abc", "ab", false}, {"abc", "a%c", true}, {"abc", "%%c", true},
 		{"abcbd", "a%bd", true}, {"abcbd", "a%bc", false}, {"größe", "gr__e", true}, {"größe", "gr___e", false},
 		{"a%b", `a\%b`, true}, {"axb", `a\%b`, false}, {"a_b", `a\_b`, true}, {"ABC", "abc", true},
+		{"a`b", "%@b", false}, {"a`@b", "%@b", true}, {"aB", "%b", true}, // ` and @ differ only in the case bit
 	} {
 		if got := Like(c.s, c.pattern, nil); got != c.want {
 			t.Errorf("%q LIKE %q: got %v", c.s, c.pattern, got)
@@ -27,6 +28,23 @@ func TestLike(t *testing.T) {
 	}
 	never := func() bool { return false }
 	Like(strings.Repeat("a", 10_000), strings.Repeat("%a", 1000)+"b", never)
+}
+
+// A NULL on either side gives NULL, whether it is a constant or the value of a row.
+func TestLikeOfNull(t *testing.T) {
+	batch := well()
+	operands := []string{"mark", "n", "'%'", "'low'", "NULL", "CAST(NULL AS VARCHAR(4))", "NULLIF(mark, 'low')"}
+	for _, x := range operands {
+		for _, y := range operands {
+			for _, op := range []string{" LIKE ", " NOT LIKE "} {
+				got := &batch.eval(parse("(" + x + op + y + ") IS NULL"))[0]
+				want := &batch.eval(parse(x + " IS NULL OR " + y + " IS NULL"))[0]
+				if show(got, nil) != show(want, nil) {
+					t.Errorf("%s: NULL in the rows %s, want %s", x+op+y, show(got, nil), show(want, nil))
+				}
+			}
+		}
+	}
 }
 
 // Like must agree with a regular expression for every short text and pattern. The texts have
