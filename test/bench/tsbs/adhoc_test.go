@@ -28,7 +28,8 @@ var adHocQueries = []adHocQuery{
 	{"CASE by tag", "select hall, sum(case when state = 2 then flow else 0 end) from m group by hall", ""},
 	{"stddev by table", "select tbname, stddev_pop(temp) from m group by tbname", ""},
 	{"text equals", "select count(*) from m where note = 'valve closed'", ""},
-	{"text LIKE", "select count(*) from m where note like '%seal%'", ""},
+	{"LIKE on five distinct texts", "select count(*) from m where note like '%seal%'", ""},
+	{"LIKE on free text, a tenth of the rows", "select count(*) from journal where message like '%seal worn%'", ""},
 	{"group by a small integer", "select state, count(*), avg(temp) from m group by state", ""},
 	{"group by a text", "select note, count(*), max(bar) from m group by note", ""},
 	{"group by a tag and a column", "select hall, state, avg(flow) from m group by hall, state", ""},
@@ -85,7 +86,9 @@ json.dump({"Rows": rows, "MS": times}, sys.stdout)
 
 const duckLoad = `create table m as from read_csv('m.csv', header = false, quote = '''', columns = {
 	tbname: 'varchar', hall: 'varchar', unit: 'bigint', ts: 'bigint', "temp": 'double', bar: 'double',
-	flow: 'double', state: 'int', lot: 'bigint', note: 'varchar'}); checkpoint`
+	flow: 'double', state: 'int', lot: 'bigint', note: 'varchar'});
+	create table journal as from read_csv('journal.csv', header = false, quote = '''', columns = {ts: 'bigint', message: 'varchar'});
+	checkpoint`
 
 func runDuck(t *testing.T, dir, statement string, budgetSeconds float64) (rows [][]any, ms []float64) {
 	var stderr bytes.Buffer
@@ -124,27 +127,56 @@ func adHocData(tables, rows int) (inserts [][]byte, csv []byte) {
 	return inserts, csv
 }
 
+// journalData is like adHocData for an event log. Nearly all its messages differ, so no dictionary can stand in for them.
+func journalData(tables, rows int) (inserts [][]byte, csv []byte) {
+	parts := []string{"seal", "valve", "bearing", "filter", "sensor", "motor", "coupling"}
+	findings := []string{"worn", "replaced", "checked", "leaking", "too hot", "cleaned"}
+	for table := range tables {
+		insert := fmt.Appendf(nil, "insert into j%d using journal tags (%[1]d) values ", table)
+		for i := range rows {
+			n := table*rows + i
+			row := fmt.Sprintf("%d,'order %d: operator %d reports %s %s at pump %d after %d hours'", plantEpoch+i*10*second,
+				noise(1_000_000, n, 7), noise(50, n, 8), parts[noise(len(parts), n, 9)], findings[noise(len(findings), n, 10)],
+				table, noise(9000, n, 11))
+			insert = fmt.Appendf(insert, "(%s)", row)
+			csv = fmt.Appendf(csv, "%s\n", row)
+		}
+		inserts = append(inserts, insert)
+	}
+	return inserts, csv
+}
+
 func measureAdHoc(t *testing.T, r *report, sizes []int) {
-	inserts, csv := adHocData(sizes[0], sizes[1])
+	tables, rows := sizes[0], sizes[1]
+	journalRows := max(rows/10, 1)
+	inserts, csv := adHocData(tables, rows)
+	journalInserts, journalCSV := journalData(tables, journalRows)
+
 	dir, withDuck := t.TempDir(), *baseline == ""
 	if err := exec.CommandContext(t.Context(), "python3", "-c", "import duckdb").Run(); err != nil {
 		t.Logf("DuckDB is left out: import duckdb in python3: %v", err)
 		withDuck = false
 	}
 	if withDuck {
-		if err := os.WriteFile(filepath.Join(dir, "m.csv"), csv, 0o600); err != nil {
-			t.Fatal(err)
+		for name, content := range map[string][]byte{"m.csv": csv, "journal.csv": journalCSV} {
+			if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
 		runDuck(t, dir, duckLoad, 0)
 	}
+
 	pairs := startPairs(t, defaultVgroups)
 	for _, s := range pairs {
 		programs.Query(t, s.sql, `create stable m (ts timestamp, temp double, bar double, flow double, state int, lot bigint, note varchar(20))
 			tags (hall varchar(8), unit int)`)
-		s.write(inserts, 1)
+		programs.Query(t, s.sql, "create stable journal (ts timestamp, message varchar(100)) tags (pump int)")
+		s.write(slices.Concat(inserts, journalInserts), 1)
 		s.flush()
-		s.checkCount("m", sizes[0]*sizes[1])
+		s.checkCount("m", tables*rows)
+		s.checkCount("journal", tables*journalRows)
 	}
+
 	for _, a := range adHocQueries {
 		if !isSelected(a.name) {
 			continue
@@ -164,6 +196,12 @@ func measureAdHoc(t *testing.T, r *report, sizes []int) {
 			for _, ms := range times {
 				r.add(a.name+", ms", &system{name: duckName}, ms)
 			}
+		}
+	}
+
+	for _, s := range pairs {
+		if s.master().HTTP != s.address {
+			t.Logf("%s: the master has changed during the run, so some times are those of the other host", s.name)
 		}
 	}
 }

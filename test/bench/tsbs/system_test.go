@@ -51,9 +51,20 @@ func startPairFrom(t *testing.T, name, binDir, options string, hostConfig ...str
 	pair.Start()
 	programs.Query(t, pair.Client, "CREATE DATABASE d REPLICA 2 KEEP 36500 "+options)
 	pair.AwaitHealthy()
-	master, config := pair.Hosts[pair.Master("d")], client.DefaultConfig()
+
+	s := &system{t: t, name: name, writePath: sqlPath, hosts: pair.Hosts, appendRows: (*dataset).appendInsert, pair: pair}
+	s.connectToMaster()
+	return s
+}
+
+// master returns the host of a pair that is now master of the first vgroup.
+func (s *system) master() *programs.Process { return s.hosts[s.pair.Master("d")] }
+
+// connectToMaster directs all further requests to that host. The other one would have to fetch the rows from it.
+func (s *system) connectToMaster() {
+	master, config := s.master(), client.DefaultConfig()
 	config.Database, config.Timeout = "d", requestTimeout
-	return &system{t, name, master.HTTP, sqlPath, pair.Hosts, (*dataset).appendInsert, programs.DialWith(t, config, master), pair}
+	s.address, s.sql = master.HTTP, programs.DialWith(s.t, config, master)
 }
 
 // startPairs starts a pair, and another one of the build in -baseline, if any.
@@ -246,6 +257,10 @@ func (s *system) flush() (cpuSeconds float64) {
 	(&programs.Cluster{T: s.t, Hosts: s.hosts}).RestartHosts()
 	s.awaitReady()
 	s.settle()
+	if s.pair != nil {
+		s.connectToMaster() // either host may have won the election
+	}
+
 	for _, cmd := range stopped {
 		cpuSeconds += (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
 	}
