@@ -165,7 +165,12 @@ func TestTrendsOfLastNight(t *testing.T) {
 	p := openIn(t, c.Hosts[0].HTTP, start.Location().String()).logIn("root", "taosdata")
 	p.expect("main", "Is it serving?")
 
-	for _, text := range [5]string{"Trends", "pumps", "flow", "3", "Last night"} {
+	// Before any choice, the page charts an example. The checks below fail if that chart stays.
+	p.click("Trends")
+	p.expect("main", "This chart is an example")
+	p.expect(".panel h2", "flow")
+
+	for _, text := range []string{"pumps", "flow", "3", "Last night"} {
 		p.click(text)
 	}
 	p.expectLines("pump=3, station=north")

@@ -9,7 +9,7 @@ import * as format from '../format.js';
 import { note, notice } from '../widgets.js';
 import { Panel } from './panel.js';
 import { Picker } from './picker.js';
-import { openSource, serverTime } from './source.js';
+import { listTables, naturalOrder, openSource, serverTime } from './source.js';
 import { fixedRange, lastNight, parseView, recentRanges, tableKey, viewHash, windowFor } from './view.js';
 
 const minPauseMs = 2000;
@@ -27,6 +27,7 @@ export function trendsPage(root, signal) {
   let interval; // the width of the charts' windows
   let panels = new Map(); // by table and field
   let request = new AbortController(); // for view
+  let example; // the selection that is charted while view has none; null if there is nothing to chart
 
   const collapsed = view.fields.length > 0 && matchMedia('(max-width: 900px)').matches; // the lists are below the charts
   const picker = new Picker(signal, change, { collapsed, showCharts: () => column.scrollIntoView({ behavior: 'smooth' }) });
@@ -36,7 +37,10 @@ export function trendsPage(root, signal) {
   const caption = html('div');
   const column = html('div.stack', null, toolbar.element, message, charts, caption);
   const fittingInterval = () => windowFor(range, Math.max(column.clientWidth - chartMarginPixels, minChartPixels));
-  const selections = () => [...view.others, view].filter((selection) => selection.table);
+  const selections = () => {
+    const chosen = [...view.others, view].filter((selection) => selection.table);
+    return chosen.length === 0 && example ? [example] : chosen;
+  };
   const selectionOf = (source) => selections().find((selection) => tableKey(selection) === tableKey(source));
   const actions = {
     setMode: (source, field, mode) => changeSelection(source, { modes: new Map(selectionOf(source).modes).set(field, mode) }),
@@ -48,8 +52,9 @@ export function trendsPage(root, signal) {
 
   function changeSelection(source, differences) {
     const changed = selectionOf(source);
+    if (changed === example) return change({ ...example, ...differences }); // it becomes the user's choice
     const others = view.others.map((other) => (other === changed ? { ...other, ...differences } : other));
-    change(changed === view ? differences : { others: others.filter((other) => other.fields.length > 0) });
+    return change(changed === view ? differences : { others: others.filter((other) => other.fields.length > 0) });
   }
 
   function change(differences) {
@@ -91,6 +96,7 @@ export function trendsPage(root, signal) {
     }
     charts.append(...[...panels.values()].map((panel) => panel.element).filter((element) => !element.isConnected));
     update(message, failures.map((error) => notice('bad', 'Cannot load the trends: ', error.message)),
+      selections().includes(example) && notice('info', 'This chart is an example. ', 'Choose a measurement to see your own.'),
       panels.size + failures.length === 0 && html('section.card.empty', null, nextStep(view, current)));
     caption.hidden = panels.size === 0;
   }
@@ -120,6 +126,7 @@ export function trendsPage(root, signal) {
       for (const panel of panels.values()) panel.fail(error);
       return;
     }
+    if (example === undefined && selections().length === 0) example = await findExample(requestSignal);
     const failures = await loadSources(requestSignal);
     if (requestSignal.aborted) return;
     if (view.range.last) range = { from: now - recentRanges.get(view.range.last), to: now };
@@ -142,6 +149,21 @@ export function trendsPage(root, signal) {
   addEventListener('resize', debounce(refit, resizeDelayMs), { signal });
   signal.addEventListener('abort', () => panels.forEach((panel) => panel.close()));
   show();
+}
+
+/** Returns a selection of the first field of the first measurement, or null. */
+async function findExample(signal) {
+  try {
+    const [first] = (await listTables('', '', signal)).sort((a, b) => naturalOrder(a.table, b.table));
+    if (!first) return null;
+    const { database, table } = first;
+    const source = await openSource(database, table, signal);
+    const [field] = await source.listFields('', signal);
+    if (!field) return null;
+    return { database, table, fields: [field], modes: new Map([[field, source.isCounter(field) && 'rate']]), filters: new Map() };
+  } catch {
+    return signal.aborted ? undefined : null; // the list of measurements reports the error
+  }
 }
 
 function nextStep(view, source) {

@@ -13,7 +13,7 @@ const minShare = 0.1; // keeps a brief state visible
 const heldOpacity = 0.4;
 const maxListedStates = 8;
 const maxNameLength = 60;
-const booleanColours = ['#7d8ba1', '#18a085'];
+const booleanColours = ['#8f8f8f', '#3f7bf0']; // with red-green blindness, green would be a second grey
 const colours = ['#3f7bf0', '#d97a16', '#b05fd6', '#7d8ba1', '#1fadd6', '#a9694a', '#ee8fc4', '#a39a12']; // no green, which a fault might get
 const percent = new Intl.NumberFormat('en', { style: 'percent', maximumFractionDigits: 0 });
 
