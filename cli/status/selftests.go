@@ -24,7 +24,7 @@ func (p *page) printSelfTests(s *client.Status) {
 
 func (p *page) lastPassed(at time.Time) string {
 	if at.IsZero() {
-		return "never passed"
+		return "not yet run successfully"
 	}
 	return "passed " + screen.FormatDuration(max(0, p.at.Sub(at))) + " ago"
 }

@@ -65,7 +65,7 @@ function siteCard(sites, signal) {
 const share = (label, fraction) => [`${Math.floor(100 * fraction)}%`, progress(label, fraction, 1)];
 
 function taskCard(status, recovery) {
-  const passed = (at) => (at ? `passed ${format.elapsed(at, status.at)} ago` : 'never passed');
+  const passed = (at) => (at ? `passed ${format.elapsed(at, status.at)} ago` : 'not yet run successfully');
   const rows = [
     ...(recovery ? [['catch up', 'all groups', format.elapsed(status.mode_since, status.at), share('Groups in sync', recovery.progress)]] : []),
     ...status.tasks.map((t) => [t.description, t.object, t.since ? format.elapsed(t.since, status.at) : '–', t.waiting ?? 'running']),
