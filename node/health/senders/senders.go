@@ -14,7 +14,6 @@ import (
 	"container/list"
 	"context"
 	"log/slog"
-	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -255,30 +254,52 @@ func (t *Table) totalsLocked(database string, now time.Time) *totals {
 	return d
 }
 
-// The rate is an exponentially weighted average over rateWindow. A new sender's first batch is
-// spread over minRateTime, a common flush interval of collectors.
+// A rate is the mean over the last rateWindow. A new sender's first batch is spread over minRateTime,
+// a common flush interval of collectors.
 const (
 	rateWindow  = time.Minute
 	minRateTime = 10 * time.Second
+	slotLength  = 5 * time.Second
+	windowSlots = int(rateWindow / slotLength)
 )
 
-// A meter measures a rate of rows. The zero value is ready to use.
+// A meter measures a rate of rows. It counts them in slots of time, because a decaying average would
+// still show a part of a burst minutes later. The zero value is ready to use.
 type meter struct {
 	first, last time.Time
-	weighted    float64 // the sum of all rows, each with its weight as of last
+	rows        [windowSlots + 1]int64 // a ring that ends with the slot of last; slot 0 begins at first
 }
 
-func weight(age time.Duration) float64 { return math.Exp(-age.Seconds() / rateWindow.Seconds()) }
+func (m *meter) slot(at time.Time) int { return int(at.Sub(m.first) / slotLength) }
 
 func (m *meter) add(now time.Time, rows int64) {
 	if m.first.IsZero() {
-		m.first = now
+		m.first, m.last = now, now
 	}
-	m.weighted = m.weighted*weight(now.Sub(m.last)) + float64(rows)
+
+	current := m.slot(now)
+	for s := max(m.slot(m.last)+1, current-windowSlots); s <= current; s++ {
+		m.rows[s%len(m.rows)] = 0
+	}
+	m.rows[current%len(m.rows)] += rows
 	m.last = now
 }
 
 func (m *meter) perSecond(now time.Time) float64 {
-	seconds := rateWindow.Seconds() * (1 - weight(max(now.Sub(m.first), minRateTime)))
-	return m.weighted * weight(now.Sub(m.last)) / seconds
+	if m.first.IsZero() {
+		return 0
+	}
+
+	// The window begins within the oldest slot, so only the rest of that slot counts.
+	age := now.Sub(m.first)
+	oldest := m.slot(now) - windowSlots
+	sum := 0.0
+	for s := max(oldest, 0); s <= m.slot(m.last); s++ {
+		rows := float64(m.rows[s%len(m.rows)])
+		if s == oldest {
+			rows *= 1 - float64(age%slotLength)/float64(slotLength)
+		}
+		sum += rows
+	}
+	return sum / min(max(age, minRateTime), rateWindow).Seconds()
 }

@@ -98,6 +98,32 @@ func TestHostsAgree(t *testing.T) {
 	})
 }
 
+func TestRateForgetsABurst(t *testing.T) {
+	var m meter
+	now := time.Now()
+	write := func(seconds int, rows int64) {
+		for range seconds {
+			m.add(now, rows)
+			now = now.Add(time.Second)
+		}
+	}
+	expect := func(when string, want float64) {
+		if got := m.perSecond(now); math.Abs(got-want) > 0.01 {
+			t.Errorf("%s: got %.2f rows per second, want %v", when, got, want)
+		}
+	}
+
+	expect("before any row", 0)
+	write(20, 1000)
+	expect("during the burst", 1000)
+	write(62, 10)
+	expect("a minute after the burst", 10)
+	now = now.Add(time.Hour)
+	expect("after a silence", 0)
+	write(30, 10)
+	expect("half a minute after the silence", 5)
+}
+
 func TestWhichFailuresDiscard(t *testing.T) {
 	for name, c := range map[string]struct {
 		record func(*Table, Key, string)

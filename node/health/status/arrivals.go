@@ -158,7 +158,7 @@ func (o Overview) arriving() client.Answer {
 	last := "the last row arrived " + printable.Duration(age) + " ago"
 	switch {
 	case age < window && rate >= 2:
-		return good("Arriving", fmt.Sprintf("about %.0f rows per second; %s", rate, last))
+		return good("Arriving", fmt.Sprintf("%.0f rows per second in the last minute; %s", rate, last))
 	case age < window:
 		return good("Arriving", last)
 	case age == Never:
