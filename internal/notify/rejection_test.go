@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 	"unicode/utf8"
@@ -314,6 +315,47 @@ func TestFailureEndsSoonAfterOutage(t *testing.T) {
 		b.step()
 		expect.Equal(t, len(b.clusterLedger.Next(time.Now().Add(settleTime), b.active)), 1, "the retry is due")
 	}
+}
+
+// A loose cable does not cause a message for each flap. A server that has refused one must still accept another.
+func TestFlapsAreReportedHourly(t *testing.T) {
+	const again = "test: alerts from dnode 1 are delivered again"
+	b := newBench(t, "HTTP 503")
+	recoverFrom := func(err error) {
+		b.afterSend(t.Context(), "", err)
+		b.expect("dnode 1")
+		b.step()
+	}
+	cableOut := &net.OpError{Op: "dial", Err: syscall.ENETUNREACH}
+
+	recoverFrom(cableOut)
+	b.expect("", again)
+	for range 3 {
+		recoverFrom(cableOut)
+		b.expect("")
+	}
+
+	b.recoveredAt = b.recoveredAt.Add(-recoveryPause)
+	recoverFrom(cableOut)
+	b.expect("", again)
+	recoverFrom(requireSuccess(http.StatusServiceUnavailable, nil))
+	b.expect("", again)
+}
+
+// An arbitrator that was cut off reports its failure on its return, as a host does.
+func TestBriefFailureOfArbitratorIsNotSent(t *testing.T) {
+	b := newBench(t, "HTTP 400")
+	b.raise(alarm.AlertFails, Arbitrator)
+	b.active[0].Since = time.Now()
+	expect.Equal(t, len(b.clusterAlarms(b.n.Duty(), b.active)), 0)
+
+	b.active[0].Since = time.Now().Add(-failureDelay)
+	b.step()
+	b.expect("", "raised: ALERT_FAILS arbitrator (warning)")
+
+	// A new leader has not known the alarm for long, but must not send its end.
+	b.active[0].Since = time.Now()
+	expect.Equal(t, len(b.clusterAlarms(b.n.Duty(), b.active)), 1)
 }
 
 // A host that was cut off reports its failure on its return, seconds before it ends.
