@@ -12,10 +12,15 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/wneessen/go-mail"
 	"github.com/wneessen/go-mail/smtp"
 )
+
+// libraryTimeout is so long that the context of a session always ends first.
+const libraryTimeout = 2 * networkTimeout
 
 // A mailbox holds the parts of an smtp:// or smtps:// URL. It has one recipient, because a rejected
 // recipient would fail the mail for all others.
@@ -88,16 +93,45 @@ func (t Target) WithPassword(password string) Target {
 }
 
 func (t Target) sendMail(ctx context.Context, m message) error {
-	return t.withEnvelope(ctx, func(box mailbox, session *smtp.Client) error {
-		msg := mail.NewMsg()
-		if err := errors.Join(msg.From(box.from), msg.To(box.to)); err != nil {
-			return err
+	box, err := parseMailbox(t.parsed())
+	if err != nil {
+		return err
+	}
+
+	msg := mail.NewMsg()
+	if err := errors.Join(msg.From(box.from), msg.To(box.to)); err != nil {
+		return err
+	}
+	msg.Subject(m.Subject)
+	msg.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses out-of-office replies (RFC 3834)
+	msg.SetBodyString(mail.TypeTextPlain, m.String())
+	return t.runSession(ctx, msg)
+}
+
+// submissions holds, for each server to which this process is submitting a mail, a channel that is closed at the end.
+// Microsoft 365 takes three mails of an account at once, which leaves one for each machine of a site.
+var submissions sync.Map
+
+var errTurnMissed = errors.New("the mails to the other recipients on this server took too long: use one mailing list instead")
+
+// awaitTurn waits until no other mail is being submitted to server. The caller must call release after its own mail.
+func awaitTurn(ctx context.Context, server string) (release func(), _ error) {
+	done := make(chan struct{})
+	for {
+		other, isBusy := submissions.LoadOrStore(server, done)
+		if !isBusy {
+			return func() {
+				submissions.Delete(server)
+				close(done)
+			}, nil
 		}
-		msg.Subject(m.Subject)
-		msg.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses out-of-office replies (RFC 3834)
-		msg.SetBodyString(mail.TypeTextPlain, m.String())
-		return writeMail(session, msg)
-	})
+
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, errTurnMissed
+		}
+	}
 }
 
 // mailboxStatus matches the status codes that blame an address, a disabled or full mailbox, or routing and its
@@ -123,34 +157,33 @@ func writeMail(session *smtp.Client, msg *mail.Msg) error {
 	return mailError(err, meaning)
 }
 
-// probeMail performs all steps of a delivery before DATA.
-func (t Target) probeMail(ctx context.Context) error {
-	return t.withEnvelope(ctx, func(mailbox, *smtp.Client) error { return nil })
-}
-
-// withEnvelope connects to the mail server, logs in, names the sender and the recipient, and calls use.
-func (t Target) withEnvelope(ctx context.Context, use func(mailbox, *smtp.Client) error) (err error) {
+// runSession connects to the mail server, logs in, names the sender and the recipient, and submits msg.
+// For a probe, msg is nil.
+func (t Target) runSession(ctx context.Context, msg *mail.Msg) (err error) {
 	u := t.parsed()
 	box, err := parseMailbox(u)
 	if err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
-	defer cancel()
 	// The library neither closes its connection after a failed login nor watches ctx, so it gets ours.
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", box.server)
+	dialer := net.Dialer{Timeout: networkTimeout}
+	conn, err := dialer.DialContext(ctx, "tcp", box.server)
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
+	timeout := time.AfterFunc(networkTimeout, cancel)
+	defer timeout.Stop()
 
 	client, err := mail.NewClient(u.Hostname(), t.mailOptions(box, conn)...)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if err != nil && ctx.Err() != nil {
+		if err != nil && ctx.Err() != nil && !errors.Is(err, errTurnMissed) {
 			err = fmt.Errorf("%s did not respond in time; note that port 465 needs smtps://", box.server)
 		}
 	}()
@@ -161,13 +194,30 @@ func (t Target) withEnvelope(ctx context.Context, use func(mailbox, *smtp.Client
 	}
 	defer session.Quit() //nolint:errcheck // the server has already accepted or rejected the mail
 
+	if err := nameEnvelope(session, box); err != nil || msg == nil {
+		return err
+	}
+
+	// The wait is not the server's fault, so the content gets a timeout of its own.
+	timeout.Stop()
+	release, err := awaitTurn(ctx, box.server)
+	if err != nil {
+		return err
+	}
+	defer release()
+	timeout.Reset(networkTimeout)
+	if err := session.UpdateDeadline(libraryTimeout); err != nil {
+		return connectionError(err)
+	}
+	return writeMail(session, msg)
+}
+
+func nameEnvelope(session *smtp.Client, box mailbox) error {
 	if err := session.Mail("<" + box.from + ">"); err != nil {
 		return mailError(err, "the sender was rejected: authenticate with USER@HOST, or choose another with from=ADDRESS")
 	}
-	if err := session.Rcpt("<" + box.to + ">"); err != nil {
-		return mailError(err, "the recipient was rejected: there is no mailbox, or the server does not relay for this sender")
-	}
-	return use(box, session)
+	err := session.Rcpt("<" + box.to + ">")
+	return mailError(err, "the recipient was rejected: there is no mailbox, or the server does not relay for this sender")
 }
 
 // sessionError is mailError for the steps up to the login. The library names the step only in its text.
@@ -214,7 +264,7 @@ func (t Target) mailOptions(box mailbox, conn net.Conn) []mail.Option {
 	options := []mail.Option{
 		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) { return conn, nil }),
 		mail.WithTLSPolicy(startTLS), mail.WithTLSConfig(config),
-		mail.WithTimeout(2 * networkTimeout), // the context must end first
+		mail.WithTimeout(libraryTimeout),
 	}
 	if u.User == nil {
 		return options

@@ -175,7 +175,7 @@ func (t Target) probe(ctx context.Context) error {
 		}
 		return nil
 	case t.isMail():
-		return t.probeMail(ctx)
+		return t.runSession(ctx, nil)
 	}
 	return t.probeWebServer(ctx)
 }

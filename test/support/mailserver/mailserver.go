@@ -30,7 +30,7 @@ type Server struct {
 	filter func(message string) *smtp.SMTPError
 }
 
-// SetFilter makes the server refuse each message for which filter returns a reply.
+// SetFilter makes the server refuse each message for which filter returns a reply. Calls may overlap.
 func (s *Server) SetFilter(filter func(message string) *smtp.SMTPError) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,12 +126,16 @@ func (*session) Rcpt(to string, _ *smtp.RcptOptions) error {
 func (s *session) Data(r io.Reader) error {
 	text, err := io.ReadAll(r)
 	s.server.mu.Lock()
-	defer s.server.mu.Unlock()
-	if s.server.filter != nil {
-		if reply := s.server.filter(string(text)); reply != nil {
+	filter := s.server.filter
+	s.server.mu.Unlock()
+	if filter != nil {
+		if reply := filter(string(text)); reply != nil {
 			return reply
 		}
 	}
+
+	s.server.mu.Lock()
+	defer s.server.mu.Unlock()
 	s.server.mail = append(s.server.mail, string(text))
 	return err
 }
