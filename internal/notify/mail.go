@@ -141,20 +141,20 @@ var mailboxStatus = regexp.MustCompile(`^5\.(1\.|2\.[12]\b|4\.)`)
 // writeMail sends the content. Only a permanent failure after it is a rejection: earlier replies cannot depend on
 // the content, codes below 500 are temporary, and those below 550 concern the protocol or the login (RFC 5321).
 func writeMail(session *smtp.Client, msg *mail.Msg) error {
-	const meaning = "the message was rejected"
 	w, err := session.Data()
 	if err != nil {
-		return mailError(err, meaning)
+		return mailError(err, messageRejected)
 	}
 	if _, err := msg.WriteTo(w); err != nil {
-		return mailError(err, meaning)
+		return mailError(err, messageRejected)
 	}
 
 	err = w.Close()
-	if reply, ok := errors.AsType[*textproto.Error](err); ok && reply.Code >= 550 && !mailboxStatus.MatchString(reply.Msg) {
-		return rejection{mailError(err, meaning)}
+	reply, ok := errors.AsType[*textproto.Error](err)
+	if !ok || reply.Code < 550 || mailboxStatus.MatchString(reply.Msg) || passwordsDisabled.MatchString(reply.Msg) {
+		return mailError(err, messageRejected)
 	}
-	return mailError(err, meaning)
+	return rejection{mailError(err, messageRejected)}
 }
 
 // runSession connects to the mail server, logs in, names the sender and the recipient, and submits msg.
@@ -214,40 +214,9 @@ func (t Target) runSession(ctx context.Context, msg *mail.Msg) (err error) {
 
 func nameEnvelope(session *smtp.Client, box mailbox) error {
 	if err := session.Mail("<" + box.from + ">"); err != nil {
-		return mailError(err, "the sender was rejected: authenticate with USER@HOST, or choose another with from=ADDRESS")
+		return mailError(err, senderRejected)
 	}
-	err := session.Rcpt("<" + box.to + ">")
-	return mailError(err, "the recipient was rejected: there is no mailbox, or the server does not relay for this sender")
-}
-
-// sessionError is mailError for the steps up to the login. The library names the step only in its text.
-func sessionError(err error) error {
-	switch text := err.Error(); {
-	case strings.HasPrefix(text, "STARTTLS mode"):
-		return errors.New("the server does not offer STARTTLS")
-	case strings.HasPrefix(text, "server does not support SMTP AUTH"):
-		return errors.New("the server offers no login: omit USER@")
-	case strings.HasPrefix(text, "SMTP AUTH failed"):
-		return mailError(err, "the login was rejected: wrong password or user, or the account needs an app password")
-	}
-	return mailError(err, "the connection was rejected")
-}
-
-// enhancedStatus matches the status code at the start of a reply (RFC 3463).
-var enhancedStatus = regexp.MustCompile(`^[45]\.\d{1,3}\.\d{1,3}\b`)
-
-// mailError replaces a reply of the server by meaning and its codes, and any other error by its
-// connectionError. It returns nil if err is nil.
-func mailError(err error, meaning string) error {
-	if err == nil {
-		return nil
-	}
-	reply, ok := errors.AsType[*textproto.Error](err)
-	if !ok {
-		return connectionError(err)
-	}
-	codes := fmt.Sprint(reply.Code, " ", enhancedStatus.FindString(reply.Msg))
-	return fmt.Errorf("%s (SMTP %s)", meaning, strings.TrimSpace(codes))
+	return mailError(session.Rcpt("<"+box.to+">"), recipientRejected)
 }
 
 // mailOptions configures a client that uses conn.

@@ -118,7 +118,7 @@ func (s *session) Mail(string, *smtp.MailOptions) error {
 
 func (*session) Rcpt(to string, _ *smtp.RcptOptions) error {
 	if !strings.HasSuffix(to, "@example.com") {
-		return fmt.Errorf("no mailbox %s", to)
+		return &smtp.SMTPError{Code: 550, EnhancedCode: smtp.EnhancedCode{5, 1, 1}, Message: "no mailbox " + to}
 	}
 	return nil
 }
