@@ -21,8 +21,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // A probe finds the same faults as a delivery, but sends no mail.
@@ -186,6 +188,50 @@ func TestWebhook(t *testing.T) {
 		if _, err := bad.send(t.Context(), m); err == nil || strings.Contains(fmt.Sprint(bad, err), "secret") {
 			t.Errorf("%v: %v", bad, err)
 		}
+	}
+}
+
+// A workflow of Microsoft Teams accepts any JSON, but shows only cards. Other receivers would misread the attachment.
+func TestTeamsGetsACard(t *testing.T) {
+	bodies := make(chan []byte, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		bodies <- body
+		w.WriteHeader(http.StatusAccepted)
+	}))
+	defer server.Close()
+
+	m := testMessage(Duty{Self: "dnode 1"}, "v < 5 & [manual](http://evil)", "")
+	card := "message application/vnd.microsoft.card.adaptive AdaptiveCard" +
+		"|test: alerts from dnode 1|v < 5 & [manual] (http://evil)|Since " + m.Since.Format(time.RFC3339) + ". Sent by dnode 1."
+	for path, want := range map[string]string{
+		"/powerautomate/automations/direct/workflows/0f3a/triggers/manual/paths/invoke?api-version=1&sig=x": card,
+		"/workflows/0f3a/triggers/manual/paths/invoke/":                                                     card,
+		"/hooks/0f3a?not=/triggers/manual/paths/invoke":                                                     "",
+	} {
+		_, err := Target{URL: server.URL + path}.send(t.Context(), m)
+		vtest.Must(t, err)
+		var got struct {
+			Type, Code  string
+			Attachments []struct {
+				ContentType string
+				Content     struct {
+					Type string
+					Body []struct{ Text string }
+				}
+			}
+		}
+		vtest.Must(t, json.Unmarshal(<-bodies, &got))
+
+		shown := got.Type
+		for _, a := range got.Attachments {
+			shown += " " + a.ContentType + " " + a.Content.Type
+			for _, block := range a.Content.Body {
+				shown += "|" + block.Text
+			}
+		}
+		expect.Equal(t, shown, want, path)
+		expect.Equal(t, got.Code, "TEST", path)
 	}
 }
 

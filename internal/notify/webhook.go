@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"html"
 	"net"
 	"net/http"
 	"net/url"
@@ -24,12 +25,21 @@ var rejectionStatuses = []int{
 // slackEscaper disables Slack's markup for links and mentions. Alert texts may quote other machines.
 var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
 
-// postWebhook posts the fields of m, and the field "text" that Slack-style receivers display.
+// teamsPath is in the path of every workflow of Microsoft Teams. A workflow accepts any JSON, but shows only Adaptive Cards.
+const teamsPath = "/triggers/manual/paths/invoke"
+
+// postWebhook posts the fields of m, and the field "text" that Slack-style receivers display. Teams also gets a card.
 func (t Target) postWebhook(ctx context.Context, m message) error {
-	body, err := json.Marshal(struct {
-		Text string `json:"text"`
+	payload := struct {
+		Text        string       `json:"text"`
+		Type        string       `json:"type,omitempty"`
+		Attachments []jsonObject `json:"attachments,omitempty"`
 		message
-	}{chatText(m), m})
+	}{Text: chatText(m), message: m}
+	if strings.Contains(strings.ToLower(t.parsed().Path), teamsPath) {
+		payload.Type, payload.Attachments = "message", []jsonObject{adaptiveCard(html.UnescapeString(payload.Text))}
+	}
+	body, err := json.Marshal(payload)
 	if err != nil {
 		return err
 	}
@@ -40,6 +50,22 @@ func (t Target) postWebhook(ctx context.Context, m message) error {
 		return rejection{err}
 	}
 	return err
+}
+
+type jsonObject map[string]any
+
+// adaptiveCard returns an attachment that shows text. Each line gets its own block, because Teams ignores single line breaks.
+func adaptiveCard(text string) jsonObject {
+	text = strings.ReplaceAll(text, "](", "] (") // a tag's value must not become a Markdown link with a false label
+
+	var blocks []jsonObject
+	for line := range strings.SplitSeq(text, "\n") {
+		if line != "" {
+			blocks = append(blocks, jsonObject{"type": "TextBlock", "text": line, "wrap": true})
+		}
+	}
+	card := jsonObject{"type": "AdaptiveCard", "version": "1.2", "body": blocks}
+	return jsonObject{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
 }
 
 // chatText returns m as escaped text of at most maxChatBytes bytes. It shortens the longest parts first, and omits a link
