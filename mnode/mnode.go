@@ -43,6 +43,8 @@ type Mnode struct {
 		leads  bool
 		term   id.Term
 		leader id.UUID
+
+		followedAt time.Time // when another host last ceased to be the known leader
 	}
 }
 
@@ -161,10 +163,26 @@ func (m *Mnode) RepairFile() (damage error) {
 // LeaderChanged implements consensus.StateMachine.
 func (m *Mnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
 	m.mu.Lock()
+	if m.follows() {
+		m.mu.followedAt = time.Now()
+	}
 	m.mu.term, m.mu.leader, m.mu.leads = term, leader, self
 	m.mu.Unlock()
 	m.changed.Notify()
 }
+
+// LastFollowed returns the last time at which this replica knew another host as the leader, however briefly, or zero.
+func (m *Mnode) LastFollowed() time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.follows() {
+		return time.Now()
+	}
+	return m.mu.followedAt
+}
+
+// follows reports whether another host is the known leader. m.mu must be held.
+func (m *Mnode) follows() bool { return !m.mu.leader.IsZero() && !m.mu.leads }
 
 // Close implements consensus.StateMachine.
 func (m *Mnode) Close() error {

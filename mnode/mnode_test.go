@@ -158,3 +158,25 @@ func TestPublishedViewsAreImmutable(t *testing.T) {
 		}
 	}
 }
+
+// A leader that comes and goes between two calls is not missed, and this host's own leadership does not count.
+func TestLastFollowed(t *testing.T) {
+	m, self, other := &Mnode{}, id.UUID{1}, id.UUID{2}
+	m.LeaderChanged(1, self, true)
+	m.LeaderChanged(1, id.UUID{}, false)
+	if at := m.LastFollowed(); !at.IsZero() {
+		t.Errorf("a replica that has only led has followed at %v", at)
+	}
+
+	m.LeaderChanged(2, other, false)
+	before := time.Now()
+	if at := m.LastFollowed(); at.Before(before) {
+		t.Errorf("a follower has last followed at %v, before %v", at, before)
+	}
+
+	m.LeaderChanged(3, self, true)
+	after := time.Now()
+	if at := m.LastFollowed(); at.Before(before) || at.After(after) {
+		t.Errorf("the successor has last followed at %v, want between %v and %v", at, before, after)
+	}
+}

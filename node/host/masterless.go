@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -187,6 +188,28 @@ func (h *Host) Horizons() map[id.Group]hlc.Timestamp {
 // zero. After a power cut the time is too early by the writes that the kernel had not flushed.
 func (h *Host) LastMaster() hlc.Timestamp {
 	return h.watermarks.CompleteUntil(id.Mnode, math.MaxUint64)
+}
+
+// LastFollowed returns the last time at which this process knew another host as the master of the metadata, or zero.
+// It is also zero on a host without a replica of the metadata, which never becomes that master.
+func (h *Host) LastFollowed() time.Time {
+	if m := h.localMnode(); m != nil {
+		return m.mnode.LastFollowed()
+	}
+	return time.Time{}
+}
+
+// ConfirmMaster returns nil if a majority confirms that this host is the master of the metadata.
+func (h *Host) ConfirmMaster(ctx context.Context) error { return h.groups.Read(ctx, id.Mnode) }
+
+// LacksMaster reports whether a replica of this host, other than a faulty one, knows no master. It does not block.
+func (h *Host) LacksMaster() bool {
+	view := h.View()
+	return slices.ContainsFunc(view.Groups, func(g meta.Group) bool {
+		_, isMember := g.MemberByUUID(h.Self())
+		status, _ := h.groups.Status(g.ID)
+		return isMember && view.Serves(g) && status.Faulty == nil && status.Leader.IsZero()
+	})
 }
 
 // isMasterless reports whether the local replica of g has known no leader for longer than a failover takes.

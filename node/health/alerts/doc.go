@@ -3,7 +3,7 @@
 //
 //   - The [Monitor] raises and clears alarms.
 //   - The [Sender] sends their alerts, with package internal/notify.
-//   - [Blackouts] reports afterwards that no host was running.
+//   - [Blackouts] reports afterwards that no host knew a master.
 //   - The [LagTracker] warns at shutdown if this host must be started first.
 //
 // A finding is a problem seen in one check, and an alarm is a finding that has lasted long enough.
