@@ -62,7 +62,7 @@ func hasMaster(s consensus.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m consensus.MemberStatus) bool { return m.Role == consensus.RoleMaster })
 }
 
-// dataHosts implements history.Config.Hosts and senders.Config.Hosts.
+// dataHosts implements history.Config.Hosts, senders.Config.Hosts and alerts.CrashConfig.Hosts.
 func (n *Node) dataHosts() (self id.Host, others map[id.Host]id.UUID) {
 	self, others = n.host.Dnode(), map[id.Host]id.UUID{}
 	for _, d := range n.host.View().CurrentDnodes() {

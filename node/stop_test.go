@@ -2,11 +2,17 @@ package node
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // A component that never stops, such as a store on a dead disk, must not keep the process alive.
@@ -52,5 +58,24 @@ func TestFailedHostLeavesTheNetworkFirst(t *testing.T) {
 		if !slices.Equal(ended, c.want) {
 			t.Errorf("component failed: %v: stopped %v, want %v", c.failed, ended, c.want)
 		}
+	}
+}
+
+// An exit after an error, such as one of the disk, counts towards HOST_CRASHED.
+func TestOnlyAnOrderlyStopIsNoCrash(t *testing.T) {
+	for _, failed := range []bool{false, true} {
+		n := &Node{log: slog.New(slog.DiscardHandler)}
+		n.config.DataDir = t.TempDir()
+		var err error
+		n.record, err = record.Open(n.config.DataDir)
+		vtest.Must(t, err)
+		_, err = attempt.WatchCrashes(n.config.DataDir)
+		vtest.Must(t, err)
+
+		n.failed.Store(failed)
+		n.close()
+		exit, err := attempt.WatchCrashes(n.config.DataDir)
+		vtest.Must(t, errors.Join(err, attempt.StopWatchingCrashes(n.config.DataDir)))
+		expect.Equal(t, exit, attempt.Exit{Aborted: failed})
 	}
 }

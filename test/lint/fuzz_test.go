@@ -61,6 +61,7 @@ var notFuzzed = map[string]string{
 	"node/health/alerts.Sender.testArbitrator":          plainJSON,
 	"arbitrator.Server.sighting":                        "encoding/json decodes a request of an authenticated host",
 	"node/health/alerts.NewBlackouts":                   "encoding/json decodes a checksummed file that it has written itself",
+	"node/health/alerts.Crashes.load":                   "encoding/json decodes a checksummed file that it has written itself",
 	"cmd/tnode.clusterAlerts.Test":                      plainJSON,
 	"node/health/status.Setup.alerts":                   "a time that tnode alerts has formatted",
 	"cli/doctor.call":                                   plainJSON,
