@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
@@ -20,8 +21,8 @@ import (
 )
 
 // This file compares the mails of a site with the table of alerts in docs/reference/faults.md. Each entry of a
-// cell has an optional "twice" or "perhaps", a code, and optional words in backquotes that the mail must contain.
-// An entry without a code is a test message.
+// cell has an optional "twice", "perhaps" or "up to two", a code, and optional words in backquotes that the mail
+// must contain. An entry without a code is a test message.
 
 const (
 	// mailTimeout allows for the slowest alert, the end of an alarm from before a restart, and for a retry.
@@ -33,12 +34,15 @@ const (
 
 // commonFaults has the fault of each row. A function causes the fault, and returns its repair.
 var commonFaults = map[string]func(s *mailSite) (repair func()){
-	"A crashes":                  func(s *mailSite) func() { return s.crash(s.master) },
-	"The arbitrator crashes":     func(s *mailSite) func() { return s.crash(rig.Arbitrator) },
-	"B and the arbitrator crash": func(s *mailSite) func() { return s.crash(rig.Arbitrator, s.standby) },
-	"Both hosts lose power":      func(s *mailSite) func() { return s.cutPower(rig.A, rig.B) },
-	"All three lose power":       func(s *mailSite) func() { return s.cutPower(rig.A, rig.B, rig.Arbitrator) },
-	"Both disks are full":        (*mailSite).fillDisks,
+	"A crashes, and stays off":    func(s *mailSite) func() { return s.crash(s.master) },
+	"A crashes, and is restarted": func(s *mailSite) func() { return s.crashLoop(1) },
+	"The arbitrator crashes":      func(s *mailSite) func() { return s.crash(rig.Arbitrator) },
+	"B and the arbitrator crash":  func(s *mailSite) func() { return s.crash(rig.Arbitrator, s.standby) },
+	"Both hosts lose power":       func(s *mailSite) func() { return s.cutPower(rig.A, rig.B) },
+	"All three lose power":        func(s *mailSite) func() { return s.cutPower(rig.A, rig.B, rig.Arbitrator) },
+	"Both disks are full":         (*mailSite).fillDisks,
+
+	"The same, four times, to whichever host is the master": func(s *mailSite) func() { return s.crashLoop(4) },
 
 	"The same, but A last": func(s *mailSite) func() {
 		restore := s.cutPower(s.standby, rig.Arbitrator)
@@ -51,6 +55,28 @@ var commonFaults = map[string]func(s *mailSite) (repair func()){
 	"B reboots": func(s *mailSite) func() {
 		s.terminate(s.standby)
 		return func() { s.start(s.standby) }
+	},
+	"B loses power, and later a UPS stops the others": func(s *mailSite) func() {
+		s.kill(s.standby)
+		s.awaitMails("the alert about the standby", promise.isRaised, "raised")
+		return s.interrupt(30*time.Second,
+			func() { s.terminate(s.master, rig.Arbitrator) },
+			func() { s.start(rig.Arbitrator, s.master, s.standby) })
+	},
+	"The switch fails for 20 s": func(s *mailSite) func() {
+		return s.interrupt(20*time.Second,
+			func() { s.must(s.Cut(rig.A), s.Cut(rig.B), s.Cut(rig.Arbitrator)) },
+			func() { s.must(s.Heal()) })
+	},
+	"B reboots, and A at once after it": func(s *mailSite) func() {
+		s.terminate(s.standby)
+		s.hold(20 * time.Second) // long enough for a false BLACKOUT
+		s.start(s.standby)
+		s.await("the standby takes a write", func() bool {
+			return strings.HasPrefix(s.rawResponse(s.standby, "INSERT INTO d.tank1 VALUES (NOW, 1)"), `{"code":0,`)
+		})
+		s.terminate(s.master)
+		return func() { s.start(s.master) }
 	},
 	"B keeps pausing": func(s *mailSite) func() {
 		for range 4 {
@@ -87,7 +113,7 @@ func TestMessages(t *testing.T) {
 			s.addTargets()
 
 			repair := cause(s)
-			s.awaitMails("the alerts during the fault", func(p promise) bool { return p.code != "BLACKOUT" }, "raised")
+			s.awaitMails("the alerts during the fault", promise.isRaised, "raised")
 			repair()
 			s.awaitHealthy()
 			s.awaitMails("the alerts after the repair", func(promise) bool { return true }, "cleared", "ended")
@@ -103,7 +129,10 @@ type promise struct {
 	least, most int
 }
 
-var promiseSyntax = regexp.MustCompile("^(twice |perhaps )?([A-Z_]*) ?(?:`(.+)`)?$")
+// isRaised reports whether the mail comes during the fault. The others report it afterwards.
+func (p promise) isRaised() bool { return !alarm.Past.In(alarm.Finding{Code: alarm.Code(p.code)}) }
+
+var promiseSyntax = regexp.MustCompile("^(twice |perhaps |up to two )?([A-Z_]*) ?(?:`(.+)`)?$")
 
 // promisedAlerts reads the table, by fault.
 func promisedAlerts(t *testing.T) map[string][]promise {
@@ -122,6 +151,8 @@ func promisedAlerts(t *testing.T) map[string][]promise {
 				p.least, p.most = 2, 2
 			case "perhaps ":
 				p.least = 0
+			case "up to two ":
+				p.least, p.most = 0, 2
 			}
 			promised[row[1]] = append(promised[row[1]], p)
 		}
@@ -137,7 +168,7 @@ type mailSite struct {
 	server          *mailserver.Server
 	skipped         int // the test messages of the setup
 
-	powerLost, powerBack time.Time
+	interrupted, repaired time.Time
 }
 
 // startMailSite starts a site that receives rows, and has a stream and an alarm on values.
@@ -205,14 +236,31 @@ func (s *mailSite) crash(names ...string) (repair func()) {
 	return func() { s.start(names...) }
 }
 
+// crashLoop kills the master's process several times, and restarts it as the packaged unit does.
+func (s *mailSite) crashLoop(times int) (repair func()) {
+	for range times {
+		s.kill(s.master)
+		s.hold(time.Second)
+		s.start(s.master)
+		s.awaitHealthy()
+		s.master, s.standby = s.roles()
+	}
+	return func() {}
+}
+
 // cutPower is like crash, but lasts long enough for the reported period to be checked.
 func (s *mailSite) cutPower(names ...string) (repair func()) {
-	s.powerLost = time.Now()
-	s.kill(names...)
-	s.hold(30 * time.Second)
+	return s.interrupt(30*time.Second, func() { s.kill(names...) }, func() { s.start(names...) })
+}
+
+// interrupt stops all service for at least d, and notes the period for checkPeriod.
+func (s *mailSite) interrupt(d time.Duration, begin, end func()) (repair func()) {
+	begin()
+	s.interrupted = time.Now()
+	s.hold(d)
 	return func() {
-		s.powerBack = time.Now()
-		s.start(names...)
+		s.repaired = time.Now()
+		end()
 	}
 }
 
@@ -307,15 +355,15 @@ func (s *mailSite) checkMails() {
 	}
 }
 
-// checkPeriod compares the period in the report of a blackout with the true one. Service returns some seconds after the power.
+// checkPeriod compares the period in the report of a blackout with the true one. Service returns some seconds after the repair.
 func (s *mailSite) checkPeriod(l letter) {
 	const tolerance = 15 * time.Second
-	parts := regexp.MustCompile(`from about (\S+) until (\S+);`).FindStringSubmatch(l.text)
+	parts := regexp.MustCompile(`from about (\S+) until (\S+)`).FindStringSubmatch(l.text)
 	if parts == nil {
 		s.t.Fatalf("the mail has no period:\n%s", l.text)
 	}
 
-	for i, want := range []time.Time{s.powerLost, s.powerBack} {
+	for i, want := range []time.Time{s.interrupted, s.repaired} {
 		if got, err := time.Parse(time.RFC3339, parts[i+1]); err != nil || got.Sub(want).Abs() > tolerance {
 			s.t.Errorf("the mail says %s, want about %v", parts[i+1], want.UTC())
 		}
