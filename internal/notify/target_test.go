@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
@@ -246,6 +248,20 @@ func TestHeartbeatOnlyWhileServing(t *testing.T) {
 		if c.beat(t.Context()); calls.Load() != want {
 			t.Errorf("step %d: %d calls, want %d", i, calls.Load(), want)
 		}
+	}
+}
+
+// Uptime Kuma reports an outage as soon as a call is late. The interval in the guide allows for one lost call and a slow one.
+func TestAdvisedHeartbeatInterval(t *testing.T) {
+	advice := regexp.MustCompile(`Uptime Kuma, set the heartbeat interval to (\d+) minutes`)
+	found := advice.FindStringSubmatch(docs.Read(t, "guides/operate/monitoring.md#send-alerts"))
+	if found == nil {
+		t.Fatal("the guide advises no interval")
+	}
+	advised, err := time.ParseDuration(found[1] + "m")
+	vtest.Must(t, err)
+	if longestGap := 2*(heartbeatInterval+pollInterval) + networkTimeout; advised <= longestGap {
+		t.Errorf("the guide advises %v, but calls may be %v apart", advised, longestGap)
 	}
 }
 
