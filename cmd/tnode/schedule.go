@@ -29,7 +29,7 @@ func scheduleCommand() *cli.Command {
 		Flags: []cli.Flag{
 			localConfigFlag(),
 			&cli.StringFlag{Name: "at", Value: "02:30", Usage: "`TIME` of day, in the cluster's time zone"},
-			&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep the newest `N` complete backups of each host"},
+			&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` complete backups of each host; a day's later ones expire first"},
 			&cli.BoolFlag{Name: "local-disk", DisableDefaultText: true, Usage: "permit a DIR on the system disk or the data disk"},
 			&cli.BoolFlag{
 				Name:               "new-key",
@@ -157,7 +157,7 @@ func requestedSchedule(c *cli.Context, stored string) schedule.Schedule {
 }
 
 func describeSchedule(s schedule.Schedule) string {
-	return fmt.Sprintf("Each host saves the cluster to %s every day at %s, and keeps its newest %d backups.", s.Dir, s.At, s.Keep)
+	return fmt.Sprintf("Each host saves the cluster to %s every day at %s, and keeps %d backups.", s.Dir, s.At, s.Keep)
 }
 
 func showOrStopSchedule(c *cli.Context, cluster *client.Client) error {
