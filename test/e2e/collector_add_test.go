@@ -18,10 +18,13 @@ func TestCollectorAdd(t *testing.T) {
 	show := func(what string) string { return fmt.Sprint(query(t, c, "SHOW "+what).Data) }
 
 	mustRunTnode(t, command("line2 --database Plant")...)
+	if code, out := runTnode(t, command("line2 -d plant")...); code == 0 { // the collector may have the file, and write later
+		t.Errorf("the password of a collector without rows was replaced: %s", out)
+	}
 	checkContains(t, show("CREATE DATABASE plant"), "REPLICA 2", "PRECISION 'ns'", "MAX_SILENCE 900s")
 	query(t, c, "ALTER DATABASE plant MAX_SILENCE 1h")
-	mustRunTnode(t, command("line2 -d plant --for prometheus")...)
-	config := mustRunTnode(t, command("line2 -d plant")...)
+	mustRunTnode(t, command("line2 -d plant --for prometheus --new-password")...)
+	config := mustRunTnode(t, command("line2 -d plant --new-password")...)
 	checkContains(t, show("CREATE DATABASE plant"), "MAX_SILENCE 3600s")
 	checkContains(t, config, "http://"+a.HTTP, "http://"+b.HTTP, `token = "line2:`)
 	password := regexp.MustCompile(`line2:(\w+)`).FindStringSubmatch(config)[1]
@@ -32,13 +35,16 @@ func TestCollectorAdd(t *testing.T) {
 	await(t, "the printed password works", writes)
 
 	query(t, c, "CREATE DATABASE old VGROUPS 1")
-	mustRunTnode(t, command("line3 -d old")...)
+	mustRunTnode(t, command("line3 -d old --new-password")...)
 	checkContains(t, show("CREATE DATABASE old"), "PRECISION 'ms'", "MAX_SILENCE 900s")
 
 	query(t, c, "CREATE USER monitor PASS 'a long one'")
 	before := show("USERS") + show("GRANTS")
 	for args, want := range map[string]string{
-		"line2 -d plant":                        "is in use",
+		"line2 -d plant":                        "repeat this command with --new-password",
+		"LINE2 -d Plant":                        "collector line2 exists",
+		"line2 -d other --new-password":         "choose another name",
+		"root -d other --new-password":          "choose another name",
 		"line2 -d other":                        "choose another name",
 		"root -d other":                         "choose another name",
 		"monitor -d other":                      "choose another name",
