@@ -44,7 +44,7 @@ func initCommand() *cli.Command {
 				Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate",
 			},
 			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
-			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
+			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; if it is missing, this host's CA is put there"},
 			&cli.StringFlag{
 				Name:  "enrol-key",
 				Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)",

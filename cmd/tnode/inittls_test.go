@@ -84,6 +84,19 @@ func TestOnlyTheFlagPlacesANewCAElsewhere(t *testing.T) {
 	}
 }
 
+func TestRepeatedInitKeepsTheCA(t *testing.T) {
+	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "site.key")
+	command := []string{"init", "-c", dir, "--tls", "--ca-key", key, "localhost"}
+	mustRunTnode(t, command...)
+	first := string(contentOf(t, key))
+
+	vtest.Must(t, os.Remove(key)) // a careful operator leaves no copy of a key
+	mustRunTnode(t, command...)
+	if string(contentOf(t, filepath.Join(dir, caKeyName))) != first || string(contentOf(t, key)) != first {
+		t.Error("the CA was replaced")
+	}
+}
+
 // A host of release 0.4.0 could not serve the new name.
 func TestNamesAreAddedOnlyAfterTheUpgrade(t *testing.T) {
 	dir, data := t.TempDir(), t.TempDir()
