@@ -12,7 +12,7 @@ import (
 // createUser parses the rest of CREATE USER.
 func (p *parser) createUser() Statement {
 	p.secret = true
-	s := &CreateUser{Name: p.userName(), Password: p.password()}
+	s := &CreateUser{IfNotExists: p.accept("if", "not", "exists"), Name: p.userName(), Password: p.password()}
 	p.account(&s.Account)
 	return s
 }
@@ -151,7 +151,7 @@ const maskedPassword = " PASS '********'"
 
 // String implements Statement.
 func (s *CreateUser) String() string {
-	return "CREATE USER " + quoteName(s.Name) + maskedPassword + s.Account.String()
+	return "CREATE USER " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + maskedPassword + s.Account.String()
 }
 
 // String implements Statement.

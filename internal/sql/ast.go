@@ -219,6 +219,7 @@ type Show struct {
 
 // CreateUser is CREATE USER u PASS 'p', with optional account settings.
 type CreateUser struct {
+	IfNotExists    bool // an existing account is no error, and stays unchanged
 	Name, Password string
 	Account        Account
 }

@@ -368,12 +368,14 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"PURGE TABLE plant.notes"},
 }, {
 	Name: "CREATE USER",
-	Syntax: "CREATE USER user PASS 'password'\n" +
+	Syntax: "CREATE USER [IF NOT EXISTS] user PASS 'password'\n" +
 		"  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n" +
 		"  [SUPER {0 | 1}]",
 	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases, " +
 		"IMPORTUSERS import users through a pipe. " +
-		"Any other read or write requires a GRANT. SUPER, which only root may set, makes the account an administrator with all privileges.",
+		"Any other read or write requires a GRANT. " +
+		"SUPER, which only root may set, makes the account an administrator with all privileges. " +
+		"With IF NOT EXISTS, an existing account keeps its password and its settings.",
 	Examples: []string{"CREATE USER grafana PASS 'a long one'"},
 }, {
 	Name: "ALTER USER",

@@ -221,6 +221,8 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 		"ALTER USER u PASSWORD 'secret-1'", "CREATE USER PASS 'secret-1'", "ALTER USER u ENABLE 5 PASS 'secret-1'",
 		"ALTER USER u PASS 'secret-1' 'secret-2'", "ALTER USER u PASS 'secret-1", "CREATE USER 'secret-1'",
 		"CREAT USER u PASS 'secret-1'", "CREATE USR u PASS secret", "ALTER USER u PASS 'long one'secret'", "ALTER USER u PASS 'long one'secrex'",
+		"CREATE USER IF NOT EXISTS u PASS 'secret-1'", "CREATE USER IF NOT EXIST u PASS secret", "CREATE USER IF EXISTS u PASS secret",
+		"CREAT USER IF NOT EXISTS u PASS secret", "CREATE USR IF NOT EXISTS u PASS secret", "ALTER USER IF EXISTS u PASS secret",
 	} {
 		s, err := Parse(sql)
 		text := fmt.Sprint(s, err)

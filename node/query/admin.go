@@ -78,9 +78,13 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Users and grants.
 	case *sql.CreateUser:
-		return access.WithGate(ctx, e.hashing, s, "account changes", func() error {
+		err := access.WithGate(ctx, e.hashing, s, "account changes", func() error {
 			return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account))
 		})
+		if q.IfNotExists && errors.Is(err, &meta.Error{Code: errcode.UserExists}) {
+			return nil
+		}
+		return err
 	case *sql.AlterUser:
 		if s.Login == nil { // root on the Unix socket must succeed even while a thief keeps changing root's password
 			ctx = rpc.WithWriter(ctx, e.cluster.View(), s.Account())
