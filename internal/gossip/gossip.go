@@ -230,7 +230,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	t.serve()
 	g.log.Debug("gossip started", "addr", at)
 	var joins sync.WaitGroup
-	g.eventLoop(ctx, s, events, &joins)
+	g.eventLoop(ctx, s, t, events, &joins)
 
 	left := make(chan error, 1)
 	go func() {
@@ -280,7 +280,7 @@ func (g *Gossip) serfConfig(t memberlist.Transport, events chan<- serf.Event) *s
 
 // eventLoop records events in the host table and looks for missing hosts until ctx ends. A join may
 // still be in progress when it returns; the caller waits for joins.
-func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf.Event, joins *sync.WaitGroup) {
+func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, t *transport, events <-chan serf.Event, joins *sync.WaitGroup) {
 	joined := make(chan struct{}, 1)
 	joining := false
 	timer := time.NewTimer(0)
@@ -308,7 +308,7 @@ func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf
 			if addrs := g.scheduler.addrsToJoin(now, g.table.alive); len(addrs) > 0 {
 				joining = true
 				joins.Go(func() {
-					join(ctx, s, addrs)
+					join(ctx, s, t, addrs)
 					joined <- struct{}{}
 				})
 			}

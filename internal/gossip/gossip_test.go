@@ -20,7 +20,17 @@ import (
 type cluster struct {
 	t   *testing.T
 	key Key
+
+	advertised net.IP // if not nil, the hosts advertise it instead of the address on which they listen
 }
+
+// A misplacedListener claims another address than it has.
+type misplacedListener struct {
+	net.Listener
+	claimed net.Addr
+}
+
+func (l misplacedListener) Addr() net.Addr { return l.claimed }
 
 // testHost is one start of one host.
 type testHost struct {
@@ -59,6 +69,9 @@ func (cl *cluster) start(n byte, start uint64, edit ...func(*Config)) *testHost 
 		cl.t.Fatal(err)
 	}
 	r := &testHost{addr: ports.Addr().String(), ports: ports, changed: make(chan struct{}, 1), log: &syncBuffer{}}
+	if cl.advertised != nil {
+		ports.tcp = misplacedListener{ports.tcp, &net.TCPAddr{IP: cl.advertised, Port: int(ports.Addr().Port())}}
+	}
 	var nonce [1]byte
 	rand.Read(nonce[:])
 	c := Config{
@@ -115,7 +128,7 @@ func (r *testHost) expect(n byte, at ...string) {
 
 // A host is discovered, dies, restarts at another address, and leaves.
 func TestHostLifeCycle(t *testing.T) {
-	cl := &cluster{t, Key{1}}
+	cl := &cluster{t: t, key: Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
 	a.expect(2, "127.0.0.1:1", "no.such.host.invalid:1", b.addr) // invalid addresses are skipped
 	a.awaitHost(t, 2, "alive", inState(Alive, 1))
@@ -143,7 +156,7 @@ func TestHostLifeCycle(t *testing.T) {
 
 // Hosts that are given the address of only one other host discover all hosts.
 func TestHostsDiscoverEachOtherIndirectly(t *testing.T) {
-	cl := &cluster{t, Key{1}}
+	cl := &cluster{t: t, key: Key{1}}
 	a, b, c := cl.start(1, 1), cl.start(2, 1), cl.start(3, 1)
 	b.expect(1, a.addr)
 	c.expect(1, a.addr)
@@ -154,7 +167,7 @@ func TestHostsDiscoverEachOtherIndirectly(t *testing.T) {
 // Hosts of another cluster or with another key are ignored, whichever side initiates the join, and
 // do not disturb gossip.
 func TestStrangers(t *testing.T) {
-	cl := &cluster{t, Key{1}}
+	cl := &cluster{t: t, key: Key{1}}
 	a := cl.start(1, 1)
 	for name, edit := range map[string]func(*Config){
 		"another cluster": func(c *Config) { c.Cluster = 8 },
@@ -180,7 +193,7 @@ func TestStrangers(t *testing.T) {
 // Garbage and idle connections on the gossip port do not block gossip, and use a bounded number of
 // goroutines.
 func TestGarbageTrafficIsBounded(t *testing.T) {
-	cl := &cluster{t, Key{1}}
+	cl := &cluster{t: t, key: Key{1}}
 	a := cl.start(1, 1)
 	junk := make([]byte, 4<<10)
 	rand.Read(junk)
@@ -221,7 +234,7 @@ func TestGarbageTrafficIsBounded(t *testing.T) {
 // All goroutines exit soon after Run returns.
 func TestRunLeaksNoGoroutines(t *testing.T) {
 	before := runtime.NumGoroutine()
-	cl := &cluster{t, Key{1}}
+	cl := &cluster{t: t, key: Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
 	a.expect(2, b.addr)
 	a.awaitHost(t, 2, "alive", inState(Alive, 1))
@@ -293,7 +306,7 @@ func TestAddrsFor(t *testing.T) {
 // Changing the key while hosts gossip loses no host. A host that has only the old key is then
 // ignored.
 func TestUseKeys(t *testing.T) {
-	cl := &cluster{t, Key{1}}
+	cl := &cluster{t: t, key: Key{1}}
 	a, b := cl.start(1, 1), cl.start(2, 1)
 	a.expect(2, b.addr)
 	a.awaitHost(t, 2, "alive", inState(Alive, 1))
@@ -315,4 +328,25 @@ func TestUseKeys(t *testing.T) {
 	if h := a.Host(uuid(2)); h.State != Alive {
 		t.Errorf("host 2 is seen as %+v", h)
 	}
+}
+
+// The names of the hosts have two addresses, and a firewall drops the one that they advertise.
+func TestAdvertisedAddressIsFiltered(t *testing.T) {
+	t.Parallel()
+	cl := &cluster{t: t, key: Key{1}, advertised: net.IPv4(127, 0, 0, 9)}
+	a, b := cl.start(1, 1), cl.start(2, 1)
+	a.expect(2, b.addr)
+	b.expect(1, a.addr)
+
+	// Without a route, each host is declared silent after about a second, again and again.
+	const quiet = 3 * time.Second
+	isSteady := func(h Host) bool { return h.State == Alive && time.Since(h.Since) > quiet }
+	for deadline := time.Now().Add(wait.Limit); !isSteady(a.Host(uuid(2))) || !isSteady(b.Host(uuid(1))); time.Sleep(probeInterval) {
+		if time.Now().After(deadline) {
+			t.Fatalf("the hosts keep losing each other:\n%s", a.log)
+		}
+	}
+
+	b.ports.Close()
+	a.awaitHost(t, 2, "silent", inState(Silent, 1))
 }

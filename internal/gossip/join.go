@@ -131,13 +131,17 @@ func (s *joinScheduler) blocked(now time.Time, alive func(id.UUID) bool) (change
 }
 
 // join tries to join the gossip at each address. It ignores failures, because the joinScheduler retries.
-func join(ctx context.Context, s *serf.Serf, addrs []string) {
+func join(ctx context.Context, s *serf.Serf, t *transport, addrs []string) {
 	for _, addr := range addrs {
+		name, _, _ := net.SplitHostPort(addr) // resolve checks it
 		for _, at := range resolve(ctx, addr) {
 			if ctx.Err() != nil {
 				return
 			}
-			_, _ = s.Join([]string{at.String()}, true) // the library logs the cause at debug level
+			if _, err := s.Join([]string{at.String()}, true); err == nil { // the library logs the cause at debug level
+				t.setRoute(s.Members(), name, at)
+				break
+			}
 		}
 	}
 }

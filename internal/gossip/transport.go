@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +10,11 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/hashicorp/serf/serf"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -70,6 +73,10 @@ type transport struct {
 	limiter   *connlimit.Limiter // limits accepted streams; none is ever busy, so Admit always succeeds
 	readers   sync.WaitGroup
 
+	// routes maps the address that a member advertises to the one at which a join has reached it.
+	// It is copy-on-write, and only setRoute writes it.
+	routes atomic.Pointer[map[string]string]
+
 	running context.Context // cancelled by close
 	stop    context.CancelFunc
 }
@@ -81,6 +88,7 @@ func newTransport(ctx context.Context, ports *Ports, advertise netip.AddrPort) *
 		ports: ports, advertise: advertise,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), limiter: connlimit.New(maxStreams),
 	}
+	t.routes.Store(new(map[string]string))
 	t.running, t.stop = context.WithCancel(context.Background())
 	t.dial = func(addr string, timeout time.Duration) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -99,6 +107,26 @@ func (t *transport) serve() {
 	t.readers.Go(t.acceptStreams)
 }
 
+// setRoute sends all further traffic for the member called name to at, where a join has just succeeded.
+// A host advertises only one of its addresses, and cannot know whether a firewall admits it. With filtered IPv6,
+// each join over IPv4 would otherwise find the host alive, and the next probe would find it silent.
+func (t *transport) setRoute(members []serf.Member, name string, at netip.AddrPort) {
+	routes := map[string]string{}
+	for _, m := range members { // the routes of former members are dropped
+		advertised := net.JoinHostPort(m.Addr.String(), fmt.Sprint(m.Port))
+		memberName, _, _ := net.SplitHostPort(m.Tags[tagEndPoint]) // mergeDelegate has checked it
+		if memberName == name && m.Port == at.Port() {
+			routes[advertised] = at.String()
+		} else if routes[advertised] == "" {
+			routes[advertised] = t.route(advertised)
+		}
+	}
+	t.routes.Store(&routes)
+}
+
+// route returns the address at which to reach the member that advertises addr.
+func (t *transport) route(addr string) string { return cmp.Or((*t.routes.Load())[addr], addr) }
+
 // FinalAdvertiseAddr implements memberlist.Transport.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
@@ -106,7 +134,7 @@ func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 
 // WriteTo implements memberlist.Transport.
 func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
-	to, err := netip.ParseAddrPort(addr)
+	to, err := netip.ParseAddrPort(t.route(addr))
 	if err != nil {
 		return time.Time{}, fmt.Errorf("gossip to %q: %w", addr, err)
 	}
@@ -129,7 +157,10 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	return t.dial(a.Addr, timeout)
+	if a.Name == "" { // a join, which must be able to find a better route
+		return t.dial(a.Addr, timeout)
+	}
+	return t.dial(t.route(a.Addr), timeout)
 }
 
 // StreamCh implements memberlist.Transport.
