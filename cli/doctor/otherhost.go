@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +29,7 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string) []Finding {
 	if err != nil {
 		return []Finding{unreachable("other host", endPoint, "tnode", err)}
 	}
-	list := []Finding{h.checkLatency(name, took)}
+	list := append([]Finding{h.checkLatency(name, took)}, h.checkSubnet(ctx, endPoint)...)
 
 	var a probe.Answer
 	request := probe.NewRequest(h.Config)
@@ -77,6 +79,47 @@ func (h Host) checkLatency(name string, took time.Duration) Finding {
 		f.Level = Critical
 	}
 	return f
+}
+
+// checkSubnet warns if this host reaches another one outside the subnet of the service address. The holder of
+// the address renews its lease over that path, so it would not notice that it has lost its clients.
+func (h Host) checkSubnet(ctx context.Context, endPoint string) []Finding {
+	subnet, err := conf.ParseServiceAddress(h.Config.ServiceAddress)
+	if err != nil { // there is none
+		return nil
+	}
+	conn, err := (&net.Dialer{Timeout: requestTimeout}).DialContext(ctx, "tcp", endPoint)
+	if err != nil {
+		return []Finding{unreachable("other host", endPoint, "tnode", err)}
+	}
+	defer conn.Close()
+
+	local, remote := conn.LocalAddr().(*net.TCPAddr).IP, conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+	if subnet.Contains(remote) || remote.Is6() && sharesInterface(local, subnet) {
+		return nil
+	}
+	return []Finding{warning("address", "let the hosts reach each other through that subnet: tnode help operate/service-address",
+		"this host reaches %s at %v, outside the subnet %v of the service address, as over a direct cable: "+
+			"a host that loses that subnet but keeps its carrier keeps the address, and clients cannot reach it",
+		hostOf(endPoint), remote, subnet.Masked())}
+}
+
+// sharesInterface reports whether the interface with the address local also has an address in subnet.
+func sharesInterface(local net.IP, subnet netip.Prefix) bool {
+	interfaces, _ := net.Interfaces() // after an error, the warning stands
+	for _, i := range interfaces {
+		addresses, _ := i.Addrs()
+		hasLocal, inSubnet := false, false
+		for _, a := range addresses {
+			own, _ := netip.ParsePrefix(a.String()) // the zero value matches nothing
+			hasLocal = hasLocal || local.Equal(own.Addr().AsSlice())
+			inSubnet = inSubnet || subnet.Contains(own.Addr())
+		}
+		if hasLocal && inSubnet {
+			return true
+		}
+	}
+	return false
 }
 
 // checkSiteLinks reports the round trip and the bandwidth to the hosts of other sites. It judges only

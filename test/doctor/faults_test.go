@@ -183,3 +183,17 @@ func TestWrongMTU(t *testing.T) {
 		t.Errorf("a frozen host is taken for a wrong MTU:\n%s", printed)
 	}
 }
+
+// The hosts are joined by a direct cable, and the service address is in the office's subnet.
+func TestSecondNetwork(t *testing.T) {
+	s := newSite(t)
+	s.start(w, a)
+	s.sh(b, "ip link add office type veth peer name switch; ip address add 10.66.7.2/24 dev office; ip link set office up")
+	s.set(b, "serviceAddress", "10.66.7.50/24")
+	s.awaitFinding(b, "warning", "outside the subnet 10.66.7.0/24 of the service address")
+
+	s.set(b, "serviceAddress", s.ServiceAddress()+"/24")
+	if _, printed := s.runDoctor(b); strings.Contains(printed, "outside the subnet") || !strings.Contains(printed, "can reach") {
+		t.Errorf("with one network:\n%s", printed)
+	}
+}
