@@ -3,6 +3,7 @@ package packages
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"os/exec"
@@ -28,6 +29,9 @@ type machines struct {
 	versions []string       // the directories of packages that each machine has in /root
 	version  string         // package directory in which commands run; one of versions
 	printed  string         // output of all commands run from the manual, newest first
+
+	// unprivileged machines have their own user namespace, as in Proxmox or Incus, and no network.
+	unprivileged bool
 }
 
 // boot starts three bare machines that hold only the package files.
@@ -50,8 +54,27 @@ func newMachines(t *testing.T, bin string) *machines {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = network.Close() })
-	return &machines{Rig: network, t: t, dir: dir, initPID: map[string]int{}, versions: versions, version: "now"}
+
+	b := &machines{Rig: network, t: t, dir: dir, initPID: map[string]int{}, versions: versions, version: "now"}
+	t.Cleanup(func() { // a cgroup is busy until its systemd-nspawn has exited
+		remove := append(inParentMounts, "sh", "-ec", removeCgroups, b.cgroupPrefix())
+		b.wait("the removal of the cgroups", func() bool { return exec.Command(remove[0], remove[1:]...).Run() == nil })
+	})
+	return b
 }
+
+// Each boot gets a cgroup of its own. Otherwise all machines would share system.slice/tnoded.service, and
+// their systemd would see the processes of the others there. Both scripts take the name, or its prefix, as $0.
+const (
+	hierarchies = "/sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified" // that of v2, and those of the hybrid layout
+	enterCgroup = `for h in ` + hierarchies + `; do
+		if [ -e $h/cgroup.procs ]; then mkdir $h/$0; echo $$ >$h/$0/cgroup.procs; fi; done; exec "$@"`
+	removeCgroups = `for h in ` + hierarchies + `; do
+		for group in $h/$0*; do if [ -d $group ]; then find $group -depth -type d -exec rmdir {} +; fi; done; done`
+)
+
+// cgroupPrefix is unique among all tests that run on this machine.
+func (b *machines) cgroupPrefix() string { return b.Namespace(rig.A) + "-" }
 
 // inParentMounts is a command prefix that enters the mount namespace of the parent process. The
 // rig's own namespace lacks mounts that systemd needs.
@@ -123,11 +146,19 @@ func (b *machines) createDisk(name string) {
 	})
 }
 
+// imageOf returns the image of packaging/test-image that a machine boots: Debian 12 for b, and Debian 13 for the others.
+func imageOf(name string) string {
+	if name == rig.B {
+		return "debian12"
+	}
+	return "debian"
+}
+
 // mountDisk gives a machine the files that createDisk has prepared. It uses tmpfs: on a shared disk,
 // dpkg on one machine would stall the syncs of the others.
 func (b *machines) mountDisk(name string) {
 	b.runLocal(append(inParentMounts, "sh", "-ec", `cd "$1"; mount -t tmpfs -o size=4G disk disk; cp -a upper disk/upper; mkdir disk/work
-		mount -t overlay overlay -o "lowerdir=$2,upperdir=$1/disk/upper,workdir=$1/disk/work" root`, "sh", filepath.Join(b.dir, name), b.artifact("debian"))...)
+		mount -t overlay overlay -o "lowerdir=$2,upperdir=$1/disk/upper,workdir=$1/disk/work" root`, "sh", filepath.Join(b.dir, name), b.artifact(imageOf(name)))...)
 }
 
 // destroy stops a machine, and discards everything that it has written.
@@ -154,11 +185,15 @@ func (b *machines) powerOn(name string, options ...string) {
 	}
 	defer console.Close()
 
+	network := []string{fmt.Sprintf("--network-namespace-path=/proc/%d/root/run/netns/%s", os.Getpid(), b.Namespace(name))}
+	if b.unprivileged {
+		network = []string{"--private-network", "--private-users=identity", "--private-users-ownership=off"}
+	}
 	args := slices.Concat(inParentMounts, []string{
+		"sh", "-ec", enterCgroup, b.cgroupPrefix() + rand.Text(),
 		"systemd-nspawn", "--quiet", "--directory=" + b.root(name), "--boot", "--register=no", "--keep-unit", "--console=pipe",
 		"--machine=" + name, "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", // Telegraf locks memory
-		fmt.Sprintf("--network-namespace-path=/proc/%d/root/run/netns/%s", os.Getpid(), b.Namespace(name)),
-	}, options)
+	}, network, options)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = console, console
 	if err := cmd.Start(); err != nil {
@@ -216,8 +251,11 @@ func alive(pid int) bool {
 }
 
 // try runs a shell command on a machine as root.
-func (b *machines) try(name, line string) (string, error) {
-	ctx, cancel := context.WithTimeout(b.t.Context(), wait.Limit)
+func (b *machines) try(name, line string) (string, error) { return b.tryFor(wait.Limit, name, line) }
+
+// tryFor is like try, with another timeout.
+func (b *machines) tryFor(timeout time.Duration, name, line string) (string, error) {
+	ctx, cancel := context.WithTimeout(b.t.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.initPID[name]), "-a", "bash", "-o", "pipefail", "-ec", "cd /root/"+b.version+"; "+line)
 	cmd.Env = []string{"PATH=/root/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive", allowVolatile}
