@@ -104,6 +104,7 @@ type Host struct {
 	Config  conf.Config
 	Cluster id.Cluster // cluster of the data directory; zero if none
 	PID     int        // zero if the host is not running
+	Unit    string     // the systemd unit that uses Config; empty if none does
 	// StoredEnrolKey is the enrolment key that the cluster stores, or zero.
 	StoredEnrolKey [keyfile.Bytes]byte
 	// Status returns the host's view of its cluster. It is called only if PID is not zero.
@@ -119,7 +120,8 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	var service []Finding
 	inUse := h.Config // with the arbitrators in their current roles
 	if h.PID == 0 {
-		service = []Finding{warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode is not running on this machine")}
+		stopped := warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode is not running on this machine")
+		service = []Finding{ExplainStopped(ctx, h.Unit, stopped)}
 	} else if s, err := h.Status(ctx); err != nil {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
@@ -278,6 +280,8 @@ func CheckDisk(dir string, minFree uint64) []Finding {
 
 	took, err := syncTime(existing)
 	switch {
+	case errors.Is(err, fs.ErrPermission) && belongsToOtherUser(existing):
+		list = append(list, warning("disk", "run this as root", "%s was not tested, because it belongs to another user", existing))
 	case err != nil:
 		list = append(list, critical("disk", "check the owner of the directory and the kernel log (dmesg)",
 			"%s is not writable: %v", existing, err))
@@ -291,6 +295,13 @@ func CheckDisk(dir string, minFree uint64) []Finding {
 			dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
 	}
 	return list
+}
+
+// belongsToOtherUser reports whether this process runs neither as root nor as the owner of path.
+func belongsToOtherUser(path string) bool {
+	var stat unix.Stat_t
+	user := os.Geteuid()
+	return user != 0 && unix.Stat(path, &stat) == nil && int(stat.Uid) != user
 }
 
 func isEmptyDir(dir string) bool {

@@ -48,12 +48,13 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 	var list []doctor.Finding
 	switch st, err := fetchStatus(ctx, conf.http); {
 	case err != nil: // not running, or another program has the port
-		list = append(list, doctor.CheckListen(conf.listen, "--port or --bind"), doctor.Finding{
+		stopped := doctor.Finding{
 			Check:       "service",
 			Level:       doctor.Warning,
 			Description: "tarbitrator is not running on this machine",
 			Action:      "systemctl enable --now tarbitratord",
-		})
+		}
+		list = append(list, doctor.CheckListen(conf.listen, "--port or --bind"), doctor.ExplainStopped(ctx, conf.unit, stopped))
 	default:
 		list = append(list, doctor.Finding{Check: "service", Description: statusLine(st)})
 		// A damaged file of targets needs no finding here, because ALERT_FAILS reports it.

@@ -155,6 +155,7 @@ type config struct {
 	http    string
 	httpSet bool     // --http was set, so a failure to listen on it is fatal
 	key     enrolKey // set only for the server
+	unit    string   // the systemd unit, if a command examines the service
 }
 
 // parse reads the flags, given before or after a subcommand's name. If both places set one of

@@ -54,5 +54,8 @@ func target(c *cli.Context) (config, error) {
 			}
 		}
 	}
-	return parse(c)
+
+	conf, err := parse(c)
+	conf.unit = "tarbitratord.service"
+	return conf, err
 }

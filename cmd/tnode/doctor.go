@@ -59,6 +59,7 @@ func doctorCommand() *cli.Command {
 			view, _ := record.LoadView(config.DataDir) // empty after an error, which the host logs
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, StoredEnrolKey: view.EnrolKey(peer.Secret{}), PID: pid,
+				Unit:       serviceUnit(c.String("config")),
 				Status:     func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
 				SiteLinks:  func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
 				AlarmRules: func(ctx context.Context) (*client.Rows, error) { return local.Query(ctx, "SHOW ALARM RULES") },
@@ -88,6 +89,14 @@ func doctorCommand() *cli.Command {
 			return &exitError{int(doctor.Worst(list)), nil}
 		}),
 	}
+}
+
+// serviceUnit returns the systemd unit that uses a configuration, or "" if none does.
+func serviceUnit(configPath string) string {
+	if configFile(configPath) != conf.DefaultFile {
+		return ""
+	}
+	return "tnoded.service"
 }
 
 // tlsFindings checks the TLS files, if any. It must be the last check, because it drops root privileges.
