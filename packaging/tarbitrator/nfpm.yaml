@@ -20,6 +20,7 @@ contents:
   - {src: "${STAGE}/root/tarbitrator.8.gz", expand: true, dst: /usr/share/man/man8/tarbitrator.8.gz, type: doc, packager: rpm, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/licenses/tarbitrator/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}
 scripts:
+  preinstall: packaging/tarbitrator/preinstall.sh
   postinstall: packaging/tarbitrator/postinstall.sh
   preremove: packaging/tarbitrator/preremove.sh
   postremove: packaging/tarbitrator/postremove.sh

@@ -297,7 +297,21 @@ func TestRPM(t *testing.T) {
 		}
 		return found
 	}
+
+	in(tdengineArbitrator)
+	out, err := exec.Command(inParentMounts[0], inParentMounts[1], "rpm", "--root", root, "-i", "--nodeps", packages("now")[0]).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "TDengine") {
+		t.Errorf("beside TDengine's arbitrator: %v, want a refusal:\n%s", err, out)
+	}
+	in("rm " + strings.Join(tdengineFiles, " "))
+
 	rpm(append([]string{"-i", "--nodeps"}, packages("now")...)...)
+	for _, step := range []string{"true", "systemctl preset-all"} { // the first boot of an image runs the latter
+		states := in("exec 2>/dev/null; " + step + "; systemctl is-enabled tarbitratord.service tarbitratord.socket tnoded.service")
+		if states != "enabled\ndisabled\ndisabled\n" {
+			t.Errorf("after %s, the arbitrator's service and socket and tnoded are:\n%s", step, states)
+		}
+	}
 	in("id tnode; id tarbitrator; tnode --version; echo '# ours' >> /etc/tnode/tnode.cfg")
 	rpm(append([]string{"-U", "--nodeps"}, packages("next")...)...)
 	if out := in("tnode --version; tail -n1 /etc/tnode/tnode.cfg"); !strings.Contains(out, "next") || !strings.Contains(out, "# ours") {
@@ -309,5 +323,6 @@ func TestRPM(t *testing.T) {
 		t.Errorf("after the downgrade: %s", out)
 	}
 	rpm("-e", "tnode", "tarbitrator")
+	in("test ! -L /etc/systemd/system/multi-user.target.wants/tarbitratord.service")
 	in("test ! -e /usr/bin/tnode; test -e /var/lib/tnode/host; grep -qx '# ours' /etc/tnode/tnode.cfg.rpmsave")
 }
