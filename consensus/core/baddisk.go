@@ -110,7 +110,9 @@ func (m *Machine) compareDisks() {
 	}
 
 	for _, l := range m.peers {
-		if other := l.hostState(m.now).SyncTime; other > 0 && own > slowFactor*other {
+		other := l.hostState(m.now)
+		storesRows := other.Disk < peer.DiskNoRows // otherwise it writes far less than this host
+		if storesRows && other.SyncTime > 0 && own > slowFactor*other.SyncTime {
 			m.speed.slowUntil = m.now + slowCooldown
 		}
 	}

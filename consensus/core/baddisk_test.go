@@ -42,3 +42,19 @@ func TestCatchingUpIsNotSlow(t *testing.T) {
 		}
 	}
 }
+
+// A host with a full disk stores no rows, so its syncs say nothing about the disk of the host that does.
+func TestFullDiskIsNotCompared(t *testing.T) {
+	const syncTime = 100 * time.Millisecond
+	for disk, wantSlow := range map[peer.DiskCondition]bool{peer.DiskDamaged: true, peer.DiskNoRows: false, peer.DiskFull: false} {
+		l := newLagging(t, 1)
+		state := peer.HostState{Disk: disk, SyncTime: time.Millisecond}
+		fast := Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindHostState, State: state}}}
+		for ; l.now < speedSeconds*time.Second; l.now += syncTime {
+			l.m.Step(l.now, []Event{Written{Seq: l.m.seq}, l.heartbeat(1), fast, Tick{}, HealthCheck{}})
+		}
+		if l.m.DiskSlow() != wantSlow {
+			t.Errorf("the other disk has condition %d; slow: %t, want %t", disk, l.m.DiskSlow(), wantSlow)
+		}
+	}
+}
