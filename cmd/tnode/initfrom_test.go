@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/probe"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -134,6 +135,10 @@ func TestRebuildPair(t *testing.T) {
 	programs.Wipe(t, arbitrator)
 	checkTnodeFails(t, "does not respond as an arbitrator", command...)
 	arbitrator.Start()
+	programs.Await(t, "the arbitrator listens", func() bool {
+		_, err := probe.Reach(t.Context(), arbitrator.Peer)
+		return err == nil
+	})
 	mustRunTnode(t, command...)
 	local = startHost(t, b)
 	checkWriteIsPostponed := func() {
