@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,17 @@ type cluster struct {
 	key Key
 
 	advertised net.IP // if not nil, the hosts advertise it instead of the address on which they listen
+}
+
+// A countingConn counts the packets that it receives.
+type countingConn struct {
+	net.PacketConn
+	received *atomic.Int64
+}
+
+func (c countingConn) ReadFrom(b []byte) (int, net.Addr, error) {
+	defer c.received.Add(1)
+	return c.PacketConn.ReadFrom(b)
 }
 
 // A misplacedListener claims another address than it has.
@@ -39,7 +51,8 @@ type testHost struct {
 	ports   *Ports
 	changed chan struct{}
 	log     *syncBuffer
-	stop    func() // shuts down cleanly, as on SIGTERM
+	packets atomic.Int64 // received; counted only with cluster.advertised
+	stop    func()       // shuts down cleanly, as on SIGTERM
 }
 
 type syncBuffer struct {
@@ -70,6 +83,7 @@ func (cl *cluster) start(n byte, start uint64, edit ...func(*Config)) *testHost 
 	}
 	r := &testHost{addr: ports.Addr().String(), ports: ports, changed: make(chan struct{}, 1), log: &syncBuffer{}}
 	if cl.advertised != nil {
+		ports.udp = countingConn{ports.udp, &r.packets}
 		ports.tcp = misplacedListener{ports.tcp, &net.TCPAddr{IP: cl.advertised, Port: int(ports.Addr().Port())}}
 	}
 	var nonce [1]byte
@@ -338,14 +352,10 @@ func TestAdvertisedAddressIsFiltered(t *testing.T) {
 	a.expect(2, b.addr)
 	b.expect(1, a.addr)
 
-	// Without a route, each host is declared silent after about a second, again and again.
-	const quiet = 3 * time.Second
-	isSteady := func(h Host) bool { return h.State == Alive && time.Since(h.Since) > quiet }
-	for deadline := time.Now().Add(wait.Limit); !isSteady(a.Host(uuid(2))) || !isSteady(b.Host(uuid(1))); time.Sleep(probeInterval) {
-		if time.Now().After(deadline) {
-			t.Fatalf("the hosts keep losing each other:\n%s", a.log)
-		}
-	}
+	// Without a route no probe arrives, so each host is found by a join and then declared silent, again and again.
+	const probes = 10
+	wait.Until(t, "the probes of both hosts arrive", func() bool { return a.packets.Load() > probes && b.packets.Load() > probes })
+	a.awaitHost(t, 2, "alive", inState(Alive, 1))
 
 	b.ports.Close()
 	a.awaitHost(t, 2, "silent", inState(Silent, 1))
