@@ -192,7 +192,8 @@ func (b *machines) powerOn(name string, options ...string) {
 	args := slices.Concat(inParentMounts, []string{
 		"sh", "-ec", enterCgroup, b.cgroupPrefix() + rand.Text(),
 		"systemd-nspawn", "--quiet", "--directory=" + b.root(name), "--boot", "--register=no", "--keep-unit", "--console=pipe",
-		"--machine=" + name, "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", // Telegraf locks memory
+		"--machine=" + b.Namespace(name), "--hostname=" + name, // at its exit, systemd-nspawn removes files by the machine's name
+		"--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", // Telegraf locks memory
 	}, network, options)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = console, console

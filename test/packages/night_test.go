@@ -66,6 +66,7 @@ func TestBadNight(t *testing.T) {
 	s.must(s.Plug(honest))
 
 	s.awaitHealthy(s.client)
+	s.checkBootIDs()
 	tank.awaitAllReadings()
 	s.awaitOutput(liar, "tnode sql -s 'SELECT note FROM plant.notes'", "the last row")
 	s.checkReplicas()

@@ -2,7 +2,6 @@ package packages
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"maps"
 	"os"
@@ -94,17 +93,12 @@ func (s *site) mountData(name string) {
 	s.mounted[name] = true
 }
 
-// switchOn begins to boot a machine with a new boot ID, by which tnode recognizes a boot. The ID that
-// systemd-nspawn provides would not reach it, because the sandbox of the service mounts a /proc of its own.
-// The service's optional chown of ca.crt fails with this mount, which matters only for new names.
+// switchOn begins to boot a machine with a new boot ID, by which tnode recognizes a boot. systemd-nspawn provides
+// that ID. On Debian 12, three options of the sandbox would hide it behind a /proc of their own.
 func (s *site) switchOn(name string) {
-	bootID, unit := filepath.Join(s.dir, name, "boot_id"), filepath.Join(s.dir, name, "boot.conf")
-	s.must(os.WriteFile(bootID, []byte(rand.Text()+"\n"), 0o644))
-	s.must(os.WriteFile(unit, []byte("[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"), 0o644))
-
-	// At its exit, systemd-nspawn removes a directory that is named after the machine. Another site may be booting just then.
-	s.powerOn(name, "--machine="+s.Namespace(name), "--hostname="+name,
-		"--bind-ro="+bootID+":/run/boot_id", "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")
+	unit := filepath.Join(s.dir, name, "boot.conf")
+	s.must(os.WriteFile(unit, []byte("[Service]\nProtectProc=default\nProtectKernelTunables=false\nProtectControlGroups=false\n"), 0o644))
+	s.powerOn(name, "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")
 }
 
 // switchOff kills a machine, and unmounts its data disk.
@@ -160,7 +154,7 @@ func (s *site) awaitNewRow() {
 // checkBootIDs checks the rig itself: without the new boot ID, a host would not wait for the other one.
 func (s *site) checkBootIDs() {
 	for _, name := range dataHosts {
-		s.sh(name, "cmp /run/boot_id <(cat /proc/$(systemctl show --value -p MainPID tnoded)/root/proc/sys/kernel/random/boot_id)")
+		s.sh(name, "cmp <(cat /proc/sys/kernel/random/boot_id) <(cat /proc/$(systemctl show --value -p MainPID tnoded)/root/proc/sys/kernel/random/boot_id)")
 	}
 }
 
