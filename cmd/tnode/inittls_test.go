@@ -97,6 +97,28 @@ func TestRepeatedInitKeepsTheCA(t *testing.T) {
 	}
 }
 
+// The file of --ca-key may still have a CA that was stolen, and has since been replaced.
+func TestRepeatedInitKeepsAReplacedCA(t *testing.T) {
+	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "site.key")
+	own := filepath.Join(dir, caKeyName)
+	command := []string{"init", "-c", dir, "--tls", "--ca-key", key, "localhost"}
+	mustRunTnode(t, command...)
+
+	vtest.Must(t, os.Remove(own))
+	mustRunTnode(t, "init", "-c", dir, "--tls")
+	replacement := string(contentOf(t, own))
+	expectExit(t, 2, "has another CA", command)
+	if string(contentOf(t, own)) != replacement {
+		t.Error("the former CA is back")
+	}
+
+	vtest.Must(t, os.Remove(own)) // as the error advises
+	mustRunTnode(t, command...)
+	if string(contentOf(t, own)) != string(contentOf(t, key)) {
+		t.Error("the CA was not copied")
+	}
+}
+
 // A host of release 0.4.0 could not serve the new name.
 func TestNamesAreAddedOnlyAfterTheUpgrade(t *testing.T) {
 	dir, data := t.TempDir(), t.TempDir()
