@@ -24,7 +24,7 @@
         - name: Install the package
           command: dpkg -i /var/cache/apt/archives/{{ program }}.deb
 
-# Only tnode init and tnode join enable the service. A host that you have stopped stays stopped.
+# Only tnode init and tnode join enable the service. A host that you have stopped or disabled stays so.
 - name: Create the cluster
   hosts: data
   become: true
@@ -37,8 +37,13 @@
       changed_when: false
       failed_when: false
 
+    - name: Look for data
+      stat:
+        path: /var/lib/tnode/host
+      register: record
+
     - no_log: true # hides the passwords and the token, but also any error
-      when: service.stdout == 'disabled'
+      when: service.stdout == 'disabled' and not record.stat.exists
       block:
         - name: Start the first host
           command: tnode init --tls --arbitrator {{ groups.arbitrator[0] }} {{ groups.data | join(' ') }}
@@ -147,10 +152,17 @@
           command: tnode backup schedule
           register: schedule
           changed_when: false
+        - name: Read the settings
+          command: tnode settings
+          register: settings
+          changed_when: false
+        # The first schedule sets backupMaxAge. A schedule that is gone since was turned off, to protect the backups during a repair.
         - name: Schedule backups
           command: tnode backup schedule {{ backup_dir | quote }}
           register: backup
-          when: (' to ' ~ backup_dir | regex_replace('/$', '') ~ ' every ') not in schedule.stdout
+          when:
+            - (' to ' ~ backup_dir | regex_replace('/$', '') ~ ' every ') not in schedule.stdout
+            - not (schedule.stdout.startswith('No backups') and settings.stdout is search('backupMaxAge +cluster'))
       rescue: *show_error
       always:
         # The key is printed only once, even if the first backup then fails.

@@ -60,6 +60,15 @@ func TestPlaybook(t *testing.T) {
 	b.mustRunPlaybook()
 	b.awaitNewRows(rig.B)
 
+	// What a repair has switched off stays off.
+	b.sh(rig.A, "tnode backup schedule --off")
+	b.sh(rig.B, "systemctl disable --now tnoded")
+	if out := b.mustRunPlaybook(); strings.Count(out, " changed=0 ") != len(rig.AllMachines) {
+		t.Errorf("the run during a repair reports a change:\n%s", out)
+	}
+	b.sh(rig.B, "systemctl enable --now tnoded")
+	b.awaitHealthy(clients)
+
 	// A failure of the command leaves the file alone.
 	file := b.sh(w, "cat "+collectorFile)
 	must(t, clients, "GRANT READ ON plant.* TO line2")
