@@ -209,9 +209,9 @@ func (c *Crashes) alarm(r crashReport) alarm.Alarm {
 	f := alarm.Finding{
 		Code:   alarm.HostCrashed,
 		Object: c.config.Name,
-		Title:  fmt.Sprintf("%s, crash %d within an hour", c.config.Title, r.Here+r.Elsewhere),
-		Description: fmt.Sprintf("it runs again, after its process had ended without an orderly stop. "+
-			"Such restarts within an hour: %d on this host, %d on other hosts. Further ones are reported at most hourly",
+		Title:  fmt.Sprintf("%s, after %d crashes within an hour", c.config.Title, r.Here+r.Elsewhere),
+		Description: fmt.Sprintf("tnode ended without an orderly stop, and is running again. "+
+			"Crashes within an hour: %d on this host, %d on other hosts. Further ones are reported at most hourly",
 			r.Here, r.Elsewhere),
 		Action: "likely causes are a lack of memory, a disk error, a stall that tripped the watchdog, kill -9, or a bug. " +
 			"On those hosts, read journalctl -u tnoded, and journalctl -k for the OOM killer and the disk",

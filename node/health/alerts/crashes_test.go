@@ -140,7 +140,7 @@ func TestCrashesAreReportedHourly(t *testing.T) {
 				p.mails = nil
 				p.mu.Unlock()
 			}
-			expect.Equal(t, strings.NewReplacer(", crash ", ":", " within an hour", "").Replace(strings.Join(got, " ")), want)
+			expect.Equal(t, strings.NewReplacer(", after ", ":", " crashes within an hour", "").Replace(strings.Join(got, " ")), want)
 		})
 	}
 }
