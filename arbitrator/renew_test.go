@@ -9,8 +9,10 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -173,6 +175,32 @@ func TestGarbledWALIsRenewed(t *testing.T) {
 			}
 			c.must(s.Log().Close())
 		})
+	}
+}
+
+// A power cut can garble the card and keep both data hosts off. Only the arbitrator can then tell anybody.
+func TestRenewedArbitratorMissesItsClusters(t *testing.T) {
+	c := newCard(t)
+	c.garble(1024, 1536)
+	store := c.wantRenewal(c.contents(""))
+	defer store.Log().Close()
+
+	for _, step := range []struct {
+		name       string
+		uptime     time.Duration
+		change     func()
+		wantSilent bool
+	}{
+		{"just started", 0, func() {}, false},
+		{"no host has connected", time.Minute, func() {}, true},
+		{"the cluster has enrolled, and was forgotten", time.Minute, func() { store.Ops(Write{Seq: 1}) }, false},
+	} {
+		step.change()
+		s := &Server{store: store, started: time.Now().Add(-step.uptime)}
+		findings := Status{Disk: Disk{State: DiskOK}, Orphaned: s.isOrphaned(nil)}.Findings()
+		if isSilent := len(findings) == 1 && findings[0].Code == alarm.ClusterSilent; isSilent != step.wantSilent {
+			t.Errorf("%s: findings %v", step.name, findings)
+		}
 	}
 }
 

@@ -47,6 +47,9 @@ type Status struct {
 	Sent       uint64          `json:"bytes_sent"`
 	Received   uint64          `json:"bytes_received"`
 
+	// Orphaned says that the arbitrator lost its clusters with its former identity, and that none has returned.
+	Orphaned bool `json:"orphaned,omitempty"`
+
 	AlertFindings []alarm.Finding `json:"alert_findings,omitempty"` // failures to send alerts
 }
 
@@ -160,7 +163,14 @@ func (s *Server) status() Status {
 		st.Clusters = append(st.Clusters, s.clusterStatus(cluster, hosts, connected, versions))
 	}
 	slices.SortFunc(st.Clusters, func(a, b ClusterStatus) int { return cmp.Compare(a.Cluster, b.Cluster) })
+	st.Orphaned = s.isOrphaned(st.Clusters)
 	return st
+}
+
+// isOrphaned returns Status.Orphaned. The generation tells a cluster that never returned from one that was forgotten since.
+func (s *Server) isOrphaned(known []ClusterStatus) bool {
+	isSuccessor := s.store.formerKey != peer.Key{}
+	return isSuccessor && len(known) == 0 && s.store.Generation() == 0 && time.Since(s.started) >= connectGracePeriod
 }
 
 func (s *Server) clusterStatus(
@@ -380,6 +390,12 @@ func (st Status) Findings() []alarm.Finding {
 		add(alarm.ArbitratorRefuses, "arbitrator", limit+"; existing votes are not affected",
 			"remove clusters that have left (tarbitrator forget), "+
 				"or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator)")
+	}
+
+	if st.Orphaned {
+		add(alarm.ClusterSilent, "all clusters", "this arbitrator has lost its records, and no cluster has enrolled again",
+			"check the power and the network of each site, and start both of its data hosts; "+
+				"if no cluster uses this arbitrator any more, stop it")
 	}
 
 	out = append(out, st.AlertFindings...)
