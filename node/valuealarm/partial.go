@@ -90,7 +90,8 @@ func (r *reader) describeBlindSpots(ahead, lacking tally) blindSpots {
 	var reasons []string
 	if ahead.count > 0 {
 		reasons = append(reasons, "rows are over a minute in the future in "+ahead.describe(r)+
-			", and raise no alarm until their time has come: correct the clock or time zone of the sender")
+			", and raise no alarm until their time has come: correct the clock or time zone of the sender, "+
+			"and then export and delete those rows, which would mix with the new ones")
 	}
 	if lacking.count > 0 {
 		reasons = append(reasons, "some fields of the rule have no value in "+lacking.describe(r)+", so it may miss a fault there")
