@@ -394,8 +394,7 @@ func (st Status) Findings() []alarm.Finding {
 
 	if st.Orphaned {
 		add(alarm.ClusterSilent, "all clusters", "this arbitrator has lost its records, and no cluster has enrolled again",
-			"check the power and the network of each site, and start both of its data hosts; "+
-				"if no cluster uses this arbitrator any more, stop it")
+			"check the power and the network of each site, and start both of its data hosts")
 	}
 
 	out = append(out, st.AlertFindings...)
