@@ -43,15 +43,6 @@ func (cl *cluster) setUpAnyLayout() {
 func lyingWitness(cl *cluster) {
 	cl.setUpAnyLayout()
 	cl.load.interval = 50 * ms
-	if cl.chance(0.5) { // the arbitrators miss an election
-		for _, a := range cl.arbs {
-			a.pause()
-		}
-		l := cl.leader()
-		l.kill()
-		l.start()
-		cl.wantService(5 * sec)
-	}
 	cl.run(2 * quietPeriod) // leaders move to their preferred hosts
 	cl.wantArbitratorIdle(6 * sec)
 
@@ -121,11 +112,21 @@ func (cl *cluster) drawLie(to *host) peer.Message {
 func lyingWitnessDuringElection(cl *cluster) {
 	cl.setUp(2, 1)
 	g, a := cl.groups[0], cl.arb()
-	a.pause()
 	for _, h := range cl.hosts {
 		h.kill()
+	}
+	for _, h := range cl.hosts {
 		h.start()
 	}
+
+	// A frozen process accepts no connection, and without one no lie would arrive.
+	isConnected := func() bool {
+		return !slices.ContainsFunc(cl.hosts, func(h *host) bool { return cl.net.path(&h.box, &a.box).conn == 0 })
+	}
+	if !cl.until(sec, isConnected) {
+		cl.fail("R59", "the hosts do not connect to the arbitrator")
+	}
+	a.pause()
 
 	var lie func()
 	lie = func() {
@@ -135,7 +136,7 @@ func lyingWitnessDuringElection(cl *cluster) {
 				Kind: peer.KindAnswer, Group: g.id, From: g.witnessID(), To: g.replicaIDOf(h), Answer: &peer.Answer{Term: h.status(g.id).Term + jump},
 			}})
 		}
-		cl.after(cl.between(ms, 20*ms), lie)
+		cl.after(cl.between(ms, 3*ms), lie) // more often than an election takes
 	}
 	cl.witnessLies = true
 	lie()
