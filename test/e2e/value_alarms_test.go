@@ -175,7 +175,7 @@ func TestSilenceExcludesOutage(t *testing.T) {
 	last := time.Now()
 	s.write(fmt.Sprint("tanks,tank=north level=1 ", last.UnixNano()), aged("tanks,tank=north level=1", -24*time.Hour))
 	s.query("CREATE ALARM dead_probe ON plant.tanks WHEN SILENT FOR 30s")
-	programs.AwaitCell(t, s.Client, "SHOW ALARM RULES", "status", "ready")
+	programs.AwaitCell(t, s.Client, "SHOW ALARM RULES", "status", "partial") // because of the row from the future
 
 	s.Hosts[0].StopWith(syscall.SIGKILL)
 	time.Sleep(outage)
