@@ -37,7 +37,7 @@ var commonFaults = map[string]func(s *mailSite) (repair func()){
 	"A crashes, and stays off":    func(s *mailSite) func() { return s.crash(s.master) },
 	"A crashes, and is restarted": func(s *mailSite) func() { return s.crashLoop(1) },
 	"The arbitrator crashes":      func(s *mailSite) func() { return s.crash(rig.Arbitrator) },
-	"B and the arbitrator crash":  func(s *mailSite) func() { return s.crash(rig.Arbitrator, s.standby) },
+	"B and the arbitrator crash":  func(s *mailSite) func() { return s.cutPower(rig.Arbitrator, s.standby) },
 	"Both hosts lose power":       func(s *mailSite) func() { return s.cutPower(rig.A, rig.B) },
 	"All three lose power":        func(s *mailSite) func() { return s.cutPower(rig.A, rig.B, rig.Arbitrator) },
 	"Both disks are full":         (*mailSite).fillDisks,
