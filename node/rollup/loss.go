@@ -17,12 +17,15 @@ import (
 // This file reports rows that were removed to free space before they were summarized, while a grace period
 // can still bring them back. It only raises the alarm, and stops neither the operator nor a pass.
 
-// checkHiddenRows fails if a shorter KEEP hides marked rows. A mark of all time says nothing about
-// them, so the results for the first row decide.
-func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, state sourceState, now time.Time) error {
+// checkHiddenRows returns a loss if a shorter KEEP hides marked rows, or if they cannot be read. A mark of all time
+// says nothing about them, so the results for the first row decide.
+//
+// If those results cannot be read, it returns err, and no pass may follow. A pass would narrow the mark to the
+// hidden rows, which the next check would take for a loss.
+func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, state sourceState, now time.Time) (loss, err error) {
 	expiry := state.applied.Expiry
 	if expiry.KeepOnDisk == expiry.Keep {
-		return nil
+		return nil, nil
 	}
 
 	// Passes leave this much of a mark of all time if KEEP has frozen the first window, but hid none of its rows.
@@ -31,26 +34,30 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 	from := max(p.job.oldestResult(now), p.ceil(p.precision.Of(now.Add(-expiry.KeepOnDisk))))
 	for _, mark := range slices.Concat(state.Taken.Rows, state.Marked.Rows) {
 		span := block.Range{From: max(mark.From, from), To: min(mark.To, expiry.VisibleFrom)}
-		first, err := p.firstStored(ctx, stable, span)
+		first, unreadable := p.firstStored(ctx, stable, span)
+		if unreadable != nil {
+			return unreadable, nil
+		}
+
 		isLost := first != nil
 		if isLost && (mark.From == math.MinInt64 || mark == restOfAllTime) {
 			if p.Query.Where == nil { // otherwise this row may need no result
 				span = p.window(first.Timestamp)
 			}
-			isLost, err = p.lacksResult(ctx, stable, first, span)
+			if isLost, err = p.lacksResult(ctx, stable, first, span); err != nil {
+				return nil, err
+			}
 		}
 
-		if err != nil {
-			return err
-		}
 		if isLost {
 			const day = 24 * time.Hour
+			keepDays := (expiry.KeepOnDisk-1)/day + 1
 			return fmt.Errorf("a shorter KEEP hid rows of %s before the stream had summarized them, and deletes them at %s: "+
 				"run ALTER DATABASE %s KEEP %dd, and shorten it again when the stream is ready",
-				p.source, p.job.formatTime(expiry.GraceEnd.Time()), sql.TableName{Name: p.source.Database}, (expiry.KeepOnDisk-1)/day+1)
+				p.source, p.job.formatTime(expiry.GraceEnd.Time()), sql.TableName{Name: p.source.Database}, keepDays), nil
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // firstStored returns the first row of some table in span, even a hidden one. It returns nil if there is none.
