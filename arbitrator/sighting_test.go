@@ -43,6 +43,8 @@ func TestOnlyAHealthyLeaderIsSighted(t *testing.T) {
 		2: {{leaseFrom: leader, leaseUntil: now - heartbeatTimeout}}, // it has fallen silent
 		3: {{leaseFrom: leader}},                                     // its disk hangs
 		4: {{leaseFrom: id.UUID{2}, leaseUntil: now}},
+		5: {{Record: Record{Tainted: true}, leaseFrom: leader, leaseUntil: now}},
+		6: {{Record: Record{Retired: true}, leaseFrom: leader, leaseUntil: now}},
 	}}}}
 	if got := m.leasedGroups(now, 1, leader); !slices.Equal(got, []id.Group{1}) {
 		t.Errorf("got the groups %v, want only the first", got)
