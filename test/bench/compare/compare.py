@@ -7,8 +7,9 @@ measurements:
   syncs   the latency of one client on disks that sync more slowly
   idle    the CPU time and memory of an idle master
 
-Each job creates a new cluster in namespaces of its own, which needs root. The command fails if a
-job does not finish, or if tnode loses a row or stays down.
+Each job creates a new cluster in namespaces of its own, which needs root. One job runs at a time,
+and the products take turns. The command fails if a job does not finish, or if tnode loses a row or
+stays down.
 docs/benchmarks/compared.md has the results.
 """
 
@@ -18,12 +19,12 @@ import importlib
 import importlib.util
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
 import traceback
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True  # keep the source tree clean
@@ -34,6 +35,7 @@ from machines import MACHINES, retry
 
 JOB_TIMEOUT_SECONDS = 900
 JOB_ARGUMENT = "--run-job"
+NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 
 TITLES = {"tnode": "tnode", "postgres": "PostgreSQL", "galera": "Galera"}
 COSTS = {"writes": costs.writes, "syncs": costs.syncs, "idle": costs.idle}
@@ -62,9 +64,9 @@ def parse_arguments():
     add("--bin", default="bin", type=os.path.abspath, help="directory of tnode and tarbitrator (default: bin)")
     add("--patroni", default="/opt/patroni/bin/patroni", type=os.path.abspath, help="the program (default: %(default)s)")
     add("--faults", nargs="+", choices=list(faults.FAULTS), default=list(faults.FAULTS), metavar="NAME", help="as in the table")
-    add("--window", default=90, type=int, metavar="SECONDS", help="time from a fault to its repair (default: 90)")
+    add("--rounds", default=3, type=int, help="repetitions of each job; a cell has the median and the range (default: 3)")
+    add("--window", default=90, type=int, metavar="SECONDS", help="longest time from a fault to its repair (default: 90)")
     add("--short-timers", action="store_true", help="let PostgreSQL and Galera detect failures sooner")
-    add("--jobs", default=3, type=int, help="clusters that run at once for faults and idle (default: 3)")
     return parser.parse_args()
 
 
@@ -134,24 +136,39 @@ def launch(job, options):
 def print_table(measurement, options):
     """Run all jobs of a measurement, and print a column for each product. Report whether all jobs have passed."""
     selected_faults = options.faults if measurement == "faults" else [None]
-    jobs = [Job(product, measurement, fault) for product in options.products for fault in selected_faults]
+    jobs = [Job(product, measurement, fault) for fault in selected_faults for product in options.products]
 
-    mostly_waits = measurement in ("faults", "idle")
-    with ThreadPoolExecutor(options.jobs if mostly_waits else 1) as pool:
-        results = list(pool.map(lambda job: launch(job, options), jobs))
-
-    rows = {}
-    for job, (cells, _) in zip(jobs, results):
+    rows = collections.defaultdict(lambda: {product: [] for product in options.products})
+    all_passed = True
+    for number, job in enumerate(options.rounds * jobs, start=1):
+        cells, passed = launch(job, options)
+        all_passed = all_passed and passed
         for label, cell in cells.items():
-            row = rows.setdefault(label, dict.fromkeys(options.products, ""))
-            row[job.product] = cell
+            rows[label][job.product].append(cell)
+            print(f"[{number}/{options.rounds * len(jobs)}] {TITLES[job.product]}: {label}: {cell}", file=sys.stderr)
 
     print_row(measurement, *(TITLES[product] for product in options.products))
     print_row("---", *("---" for _ in options.products))
-    for label, cells in rows.items():
-        print_row(label, *cells.values())
+    for label, rounds in rows.items():
+        print_row(label, *map(summarize, rounds.values()))
     print(flush=True)
-    return all(passed for _, passed in results)
+    return all_passed
+
+
+def summarize(cells):
+    """Return one cell for those of all rounds, such as "0.2 (0.1 to 0.4) s". Cells that differ in their words are listed."""
+    if len({NUMBER.sub("", cell) for cell in cells}) != 1:
+        return " / ".join(cells)
+
+    columns = zip(*map(NUMBER.findall, cells))
+    return NUMBER.sub(lambda _: median_and_range(next(columns)), cells[0])
+
+
+def median_and_range(numbers):
+    ordered = sorted(numbers, key=lambda number: float(number.replace(",", "")))
+    if ordered[0] == ordered[-1]:
+        return ordered[0]
+    return f"{ordered[len(ordered) // 2]} ({ordered[0]} to {ordered[-1]})"
 
 
 def print_row(*cells):

@@ -1,8 +1,9 @@
 """The outage and the lost rows after a fault, defined as in test/bench/faults/tdengine.go.
 
-A fault lasts for one window, and is then repaired. One writer changes hosts, and measures the
-outage. Two more each run on one host, so a second master would acknowledge their rows. After the
-repair, each host must return the acknowledged rows of all three.
+A fault lasts until writes have been steady for a while, or else for one window, and is then
+repaired. One writer changes hosts, and measures the outage. Two more each run on one host, so a
+second master would acknowledge their rows. After the repair, each host must return the acknowledged
+rows of all three.
 """
 
 import contextlib
@@ -17,6 +18,8 @@ ATTEMPT_SECONDS = 0.25
 PAUSE_SECONDS = 0.005  # between two rows of the writer that changes hosts
 LOCAL_PAUSE_SECONDS = 0.05  # between two rows of a writer on a host
 STEADY_SECONDS = 5  # of writing before a fault, and after its repair
+RESUMED_SECONDS = 10  # of steady writes, which end a fault before its window does
+STEADY_GAP_SECONDS = 1  # the longest time between two acknowledgements of steady writes
 ALONE_SECONDS = 10  # for which a stale survivor misses rows
 
 
@@ -71,6 +74,14 @@ class Writer(threading.Thread):
         times = [start, *(t for t in self.acknowledged if start < t < end), end]
         return max(later - earlier for earlier, later in itertools.pairwise(times))
 
+    def wait_until_steady(self, deadline):
+        """Return once writes have been steady for RESUMED_SECONDS since this call, or at the deadline."""
+        time.sleep(RESUMED_SECONDS)
+        while (now := time.monotonic()) < deadline:
+            if self.longest_gap(now - RESUMED_SECONDS, now) < STEADY_GAP_SECONDS:
+                return
+            time.sleep(1)
+
     def missing_rows(self):
         """Return how many acknowledged rows at least one host does not return. The writer must have stopped."""
         rows = set(range(len(self.acknowledged)))
@@ -102,7 +113,7 @@ def measure(cluster, fault, window):
     time.sleep(STEADY_SECONDS)
     retry("a healthy cluster before the fault", cluster.is_healthy)
     if cluster.master() != master:
-        raise RuntimeError("the master changed before the fault; use fewer --jobs")
+        raise RuntimeError("the master changed before the fault; the machine may be busy")
 
     if fault == STALE_SURVIVOR:
         cluster.machines.shut_down(master)
@@ -111,7 +122,7 @@ def measure(cluster, fault, window):
 
     start = time.monotonic()
     FAULTS[fault](cluster, master)
-    time.sleep(window)
+    client.wait_until_steady(deadline=start + window)
     end = time.monotonic()
 
     resumed = any(end - STEADY_SECONDS < t < end for t in client.acknowledged)

@@ -6,6 +6,7 @@
 // and in an equally long window before it.
 //
 // With -tdengine it instead compares the outage and the lost rows with those of TDengine 2.7.
+// With -bad-links it counts the needless failovers of pairs whose network loses and delays packets.
 // The package's test measures a whole site instead of one client.
 package main
 
@@ -35,6 +36,7 @@ var (
 	keep     = flag.Bool("keep", false, "keep the logs of every round")
 	attempt  = flag.Duration("attempt", 250*time.Millisecond, "how long the client waits for a response")
 	tdengine = flag.String("tdengine", "", "directory of TDengine's taosd and tarbitrator: compare with them; use -window 40s")
+	badLinks = flag.Duration("bad-links", 0, "instead of faults, run a pair on each of several bad networks for this long; use -attempt 2s")
 )
 
 // fault is a failure to inject.
@@ -73,6 +75,10 @@ func measureAll(ctx context.Context) error {
 	if *tdengine != "" {
 		return compareAll(ctx)
 	}
+	if *badLinks > 0 {
+		return measureBadLinks(ctx)
+	}
+
 	fmt.Printf("%-22s %10s %10s %10s\n", "fault", "median", "worst", "before")
 	for _, f := range faults {
 		if !strings.Contains(f.name, *only) {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"path/filepath"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
@@ -156,25 +156,10 @@ func (b *bench) measure(ctx context.Context, dir string) error {
 	if _, err := b.rig.Terminate(b.other); err != nil { // a clean stop flushes all rows
 		return err
 	}
-	stored, err := rowFileBytes(filepath.Join(dir, b.other))
+	_, stored, err := sender.RowFiles(filepath.Join(dir, b.other))
 	if err != nil {
 		return err
 	}
 	fmt.Printf("stored: %.2f bytes for each of %d rows\n", float64(stored)/float64(p.rows), p.rows)
 	return nil
-}
-
-// rowFileBytes returns the size of the row files in a data directory.
-func rowFileBytes(dir string) (total int64, err error) {
-	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ".rows" {
-			return err
-		}
-		info, err := entry.Info()
-		if err == nil {
-			total += info.Size()
-		}
-		return err
-	})
-	return total, err
 }

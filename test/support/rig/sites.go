@@ -3,6 +3,7 @@ package rig
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"time"
@@ -37,7 +38,11 @@ type Line struct {
 	MaxPacketBytes int
 
 	Delay time.Duration
-	Kbits int // bandwidth in kbit/s, with a queue of one second; zero means unlimited
+	// Jitter is the most that a packet is delayed further, at random. Later packets wait behind it.
+	Jitter time.Duration
+
+	LossPercent float64 // the chance that a packet is dropped, independently of the others
+	Kbits       int     // bandwidth in kbit/s, with a queue of one second; zero means unlimited
 }
 
 // Degrade sends all packets from one machine to the given others over line, until RestoreLines is
@@ -139,6 +144,10 @@ func echoDelayed(tun *os.File, line Line) {
 		if line.MaxPacketBytes > 0 && n > line.MaxPacketBytes {
 			continue
 		}
+		if 100*rand.Float64() < line.LossPercent {
+			continue
+		}
+
 		now := time.Now()
 		if link.Debt(now) > time.Second {
 			continue
@@ -146,6 +155,8 @@ func echoDelayed(tun *os.File, line Line) {
 		if line.Kbits > 0 {
 			link.Take(now, time.Duration(8*(ethernetHeaderBytes+n))*time.Millisecond/time.Duration(line.Kbits))
 		}
-		queue <- packet{slices.Clone(buffer[:n]), now.Add(link.Debt(now) + line.Delay)}
+
+		delay := link.Debt(now) + line.Delay + rand.N(line.Jitter+1)
+		queue <- packet{slices.Clone(buffer[:n]), now.Add(delay)}
 	}
 }
