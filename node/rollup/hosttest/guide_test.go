@@ -18,7 +18,10 @@ import (
 
 // These tests follow the rollup guide, the changelog, and the advice of errors about HELD_AVG.
 
-const guide = "guides/data/rollups.md"
+const (
+	guide     = "guides/data/rollups.md"
+	changelog = "older-releases.md"
+)
 
 // quoted returns the first text of a page that matches pattern, or its group if it has one.
 func quoted(t *testing.T, page, pattern string) string {
@@ -90,7 +93,6 @@ func TestStreamNeedsLimit(t *testing.T) {
 // The source of the first gateway's hours has expired, so a new stream cannot correct all of its false hours.
 func TestChangelogRepairsFalseHours(t *testing.T) {
 	t.Parallel()
-	const changelog = "../CHANGELOG.md"
 	p := startHeldPlant(t)
 	p.pollThroughTwoGateways()
 	p.storeAsRelease4("hourly", "", "SELECT _wstart, held_avg(*), min(*), max(*), last(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)")
@@ -168,6 +170,6 @@ func TestPeakIsNotBelowMean(t *testing.T) {
 	p.Exec("DROP STREAM hourly")
 	child := p.Query("SELECT TAGS tbname FROM history.oven").Text(0, 0)
 	p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))
-	older := quoted(t, "../CHANGELOG.md", "`(MAX.GREATEST.*?)`")
+	older := quoted(t, changelog, "`(MAX.GREATEST.*?)`")
 	p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
 }
