@@ -1,5 +1,5 @@
-// Command arbitrator measures how much the arbitrator writes to its disk in a day, in mode sync and
-// with a host offline. The figures size its storage. It needs root.
+// Command arbitrator measures how much the arbitrator writes to its disk and uses its network in a
+// day, in mode sync and with a host offline. The figures size its storage and its line. It needs root.
 package main
 
 import (
@@ -60,6 +60,7 @@ type sample struct {
 	at          time.Time
 	syncs       uint64
 	written     uint64 // bytes, to its disk
+	traffic     uint64 // bytes sent and received, with Ethernet headers
 	elections   int
 	engagements int
 }
@@ -69,6 +70,10 @@ var syncsLine = regexp.MustCompile(`(?m)^tarbitrator_generation (\d+)`)
 func takeSample(r *rig.Rig) (s sample, err error) {
 	s.at = time.Now()
 	if s.written, err = r.DiskWritten(rig.Arbitrator); err != nil {
+		return s, err
+	}
+
+	if s.traffic, err = traffic(r); err != nil {
 		return s, err
 	}
 
@@ -91,4 +96,20 @@ func takeSample(r *rig.Rig) (s sample, err error) {
 		s.engagements += strings.Count(string(log), "to=engaged")
 	}
 	return s, nil
+}
+
+// traffic returns the bytes that the arbitrator's interface has received and sent.
+func traffic(r *rig.Rig) (uint64, error) {
+	devices, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", r.Pid(rig.Arbitrator)))
+	if err != nil {
+		return 0, err
+	}
+
+	// Seven other counters of received packets lie between the two; see proc_pid_net(5).
+	_, counters, _ := strings.Cut(string(devices), "eth0:")
+	var received, sent, other uint64
+	if _, err := fmt.Sscan(counters, &received, &other, &other, &other, &other, &other, &other, &other, &sent); err != nil {
+		return 0, fmt.Errorf("read the counters of the arbitrator's interface: %w", err)
+	}
+	return received + sent, nil
 }

@@ -13,7 +13,7 @@ const settleTime = 10 * time.Second
 
 // measureWrites prints what the arbitrator's ext4 disk receives, in each mode and at several rates of statements.
 func measureWrites(ctx context.Context, r *rig.Rig) error {
-	fmt.Println("mode          statements/s  syncs/s  bytes/sync  MB/day")
+	fmt.Println("mode          statements/s  syncs/s  bytes/sync  MB/day  traffic, MB/day")
 	for _, mode := range []string{"sync", "host offline"} {
 		if mode != "sync" {
 			if err := r.Kill(rig.B); err != nil {
@@ -48,8 +48,10 @@ func measurePhase(ctx context.Context, r *rig.Rig, mode string, perSecond int) e
 	seconds := after.at.Sub(before.at).Seconds()
 	syncs := float64(after.syncs - before.syncs)
 	bytes := float64(after.written - before.written)
-	perDay := bytes / seconds * (24 * time.Hour).Seconds()
-	fmt.Printf("%-13s %12.1f %8.2f %11.0f %7.0f\n", mode, float64(statements)/seconds, syncs/seconds, bytes/syncs, perDay/1e6)
+	traffic := float64(after.traffic - before.traffic)
+	days := seconds / (24 * time.Hour).Seconds()
+	fmt.Printf("%-13s %12.1f %8.2f %11.0f %7.0f %16.0f\n",
+		mode, float64(statements)/seconds, syncs/seconds, bytes/syncs, bytes/days/1e6, traffic/days/1e6)
 	if changes := after.engagements - before.engagements + after.elections - before.elections; changes > 0 {
 		fmt.Printf("  disturbed by %d elections or engagements\n", changes)
 	}
