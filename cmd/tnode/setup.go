@@ -235,7 +235,8 @@ func (d *draft) saveAndStart(c *cli.Context) (serving bool, err error) {
 	}
 
 	if wasRunning && changed {
-		fmt.Fprintln(c.App.Writer, "Next, when tnode status lists this host under \"may fail\", run: systemctl restart tnoded")
+		fmt.Fprintln(c.App.Writer, `If another host must keep serving, wait until tnode status lists this one under "may fail".`)
+		fmt.Fprintln(c.App.Writer, "Next, run: systemctl restart tnoded")
 		return false, nil
 	}
 	err = awaitServing(c.Context, d.config)
