@@ -116,12 +116,15 @@ func (n *Net) requireAdmissionKey(h *hello, key Secret, r decision) decision {
 // secretAdmitsLocked reports whether the secret with the given version admits the host whose data
 // directory has the UUID u.
 //
-// The previous secret admits only current peers, because a dropped host also knows it and must not
-// learn the newest one. A host that has the newest secret also knows every peer that may have
-// missed it, because both are stored in one record.
+// The previous secret admits only the data hosts among the current peers. A dropped host also knows it,
+// an arbitrator may have stolen it, and neither must learn the newest one. A host that has the newest
+// secret also knows every peer that may have missed it, because both are stored in one record.
 func (n *Net) secretAdmitsLocked(self *Identity, version uint32, u id.UUID) bool {
 	_, valid := self.secret(version)
-	return valid && (version == self.SecretVersion || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
+	if !valid || version == self.SecretVersion {
+		return valid
+	}
+	return slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u && !p.Arbitrator })
 }
 
 // authorizedLocked reports whether c belongs to the cluster of self and its credentials are still

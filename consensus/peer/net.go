@@ -194,8 +194,8 @@ func (n *Net) startLinks(ctx context.Context) {
 
 // SetIdentity sets the identity after joining a cluster, or the secrets during a rotation. If the
 // cluster or host ID changes, all connections are closed and the peers are redialled. Connections
-// that were made with an older secret stay open only if they lead to a current peer, whose
-// directory is authenticated. SetPeers must therefore be called first.
+// that were made with an older secret stay open only if they lead to a data host among the current
+// peers, whose directory is authenticated. SetPeers must therefore be called first.
 func (n *Net) SetIdentity(self Identity) {
 	n.mu.Lock()
 	var closing []*conn
@@ -204,8 +204,9 @@ func (n *Net) SetIdentity(self Identity) {
 	same := was.Cluster == self.Cluster && was.Host == self.Host
 	if was != self {
 		for _, l := range n.mu.links {
+			isDataHost := l.peer != nil && !l.peer.Arbitrator
 			for c := range l.served {
-				revoked := l.peer == nil && !n.authorizedLocked(&self, c)
+				revoked := !isDataHost && !n.authorizedLocked(&self, c)
 				if !same || revoked {
 					closing = append(closing, c)
 				}

@@ -44,3 +44,22 @@ func TestFormerSecretAdmitsOnlyPeers(t *testing.T) {
 		wantEvents(t, b, "1 up")
 	})
 }
+
+// An arbitrator is a peer too, and could read the secret from hosts of release 0.6.0. A rotation must lock it out.
+func TestFormerSecretAdmitsNoArbitrator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		a := n.join(t, 1, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
+		thief := n.join(t, 3, Identity{Cluster: testCluster, Host: 3, Secret: testSecret}, nil)
+		a.SetPeers([]Peer{{UUID: uuidOf(3), Arbitrator: true}})
+		thief.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{a.addr}}})
+		time.Sleep(2 * time.Second)
+		wantEvents(t, thief, "1 up")
+
+		a.SetIdentity(Identity{Cluster: testCluster, Host: 1, Secret: Secret{7}, SecretVersion: 1, PreviousSecret: testSecret})
+		time.Sleep(10 * time.Second)
+		if events := thief.takeEvents(); !slices.Contains(events, "1 down") || slices.Contains(events, "1 up") {
+			t.Errorf("the arbitrator got the events %q, want its connection closed and no new one", events)
+		}
+	})
+}
