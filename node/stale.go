@@ -7,6 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
@@ -28,9 +29,14 @@ import (
 // directories or keep a stale host out of Raft.
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
-// the first rejection is needed.
-func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
+// the first rejection is needed. view is the host's current one.
+func (n *Node) onRejected(view *meta.View, by peer.Remote, cause peer.StaleCause, why string) {
 	if n.record.IgnoresRejection(by.UUID) {
+		return
+	}
+
+	// A replaced arbitrator stays a peer until it confirms its retirement, which a hostile one never does.
+	if view.HasReplaced(by.UUID) {
 		return
 	}
 

@@ -7,13 +7,24 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // A rejection by a data host always stops a host. A rejection by an arbitrator does so only if no
-// arbitrator has admitted this process. TestArbitratorCannotCondemn has the cause Abandoned.
+// arbitrator has admitted this process, and not once it is replaced. TestArbitratorCannotCondemn has the cause Abandoned.
 func TestStaleRejectionSources(t *testing.T) {
 	arbitrator := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{9}, Host: 7}
+	outgoing := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{10}}
+	replaced := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{11}}
+	view := &meta.View{
+		Former: []meta.Arbitrator{{UUID: outgoing.UUID}, {UUID: replaced.UUID}},
+		Groups: []meta.Group{
+			{Members: []meta.Member{{Witness: true, UUID: outgoing.UUID}}},
+			{Members: []meta.Member{{Witness: true, UUID: replaced.UUID, Leaving: true}}},
+		},
+	}
+
 	for name, c := range map[string]struct {
 		admitted bool
 		by       peer.Remote
@@ -25,6 +36,8 @@ func TestStaleRejectionSources(t *testing.T) {
 		"the same, after a recovery":         {false, arbitrator, peer.Abandoned, true},
 		"the arbitrator later":               {true, arbitrator, peer.Outdated, false},
 		"the same, with the text of a clone": {true, arbitrator, peer.Cloned, false},
+		"a former one that still votes":      {false, outgoing, peer.Outdated, true},
+		"a former one that has no vote left": {false, replaced, peer.Outdated, false},
 	} {
 		rec, err := record.Open(t.TempDir())
 		if err != nil {
@@ -32,7 +45,7 @@ func TestStaleRejectionSources(t *testing.T) {
 		}
 		n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
 		n.admitted.Store(c.admitted)
-		n.onRejected(c.by, c.cause, "a reason")
+		n.onRejected(view, c.by, c.cause, "a reason")
 		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)
 		}

@@ -69,6 +69,13 @@ func (v *View) NeedsArbitrator() bool {
 	})
 }
 
+// HasReplaced reports whether u is a former arbitrator that has lost its vote in every group.
+func (v *View) HasReplaced(u id.UUID) bool {
+	isFormer := slices.ContainsFunc(v.Former, func(a Arbitrator) bool { return a.UUID == u })
+	mayVote := func(m Member) bool { return m.UUID == u && !m.Leaving }
+	return isFormer && !slices.ContainsFunc(v.Groups, func(g Group) bool { return slices.ContainsFunc(g.Members, mayVote) })
+}
+
 // DirectoryLost reports whether the directory of a data member is permanently lost, because its dnode was
 // dropped or has a different directory, or has abandoned the replica (command.AbandonReplica).
 func (v *View) DirectoryLost(m Member) bool {
