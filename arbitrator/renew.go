@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/reread"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -125,6 +126,11 @@ func (d directory) setAside() (err error) {
 		if err := d.files.Rename(name, filepath.Join(movingDir, name)); err != nil {
 			return err
 		}
+	}
+
+	// The successor knows no cluster. It would take a site that is still down for one whose alarm has ended.
+	if err := notify.ForgetUncleared(d.path); err != nil {
+		return err
 	}
 
 	// The last rename ends the protection of movingDir, so all others must be durable before it.

@@ -154,6 +154,22 @@ func (c *card) wantRenewal(old map[string]string) *Store {
 	return s
 }
 
+// The successor does not know the cluster, so it would send the end of CLUSTER_SILENT while the site is still down.
+func TestRenewalEndsNoEarlierAlarm(t *testing.T) {
+	c := newCard(t)
+	uncleared, marker := filepath.Join(c.dir, "uncleared-mail"), filepath.Join(c.dir, "undelivered-mail")
+	c.must(errors.Join(os.WriteFile(uncleared, nil, 0o600), os.WriteFile(marker, nil, 0o600)))
+
+	c.garble(1024, 1536)
+	c.must(c.wantRenewal(c.contents("")).Log().Close())
+	if _, err := os.Stat(uncleared); err == nil {
+		t.Error("the list of the alarms whose end is due has survived")
+	}
+	if _, err := os.Stat(marker); err != nil {
+		t.Errorf("the failure of a target is forgotten: %v", err)
+	}
+}
+
 func TestGarbledWALIsRenewed(t *testing.T) {
 	for name, harm := range map[string]func(c *card){
 		"a sector in the middle":     func(c *card) { c.garble(1024, 1536) },

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -23,6 +24,8 @@ import (
 // Machines rarely lose power in the same second, so the last one reports the others and then stops too.
 // The list lets it send the ends afterwards. It never suppresses an alert: an alarm that is still active is sent again.
 
+const unclearedPrefix = "uncleared-"
+
 var unclearedMagic = checkfile.Magic{'T', 'A', 'R', 'U', 'N', 'C', 'L', '1'}
 
 func (c *courier) markerPath() string {
@@ -30,7 +33,20 @@ func (c *courier) markerPath() string {
 }
 
 func (c *courier) unclearedPath() string {
-	return filepath.Join(c.n.Dir, "uncleared-"+c.target.Name())
+	return filepath.Join(c.n.Dir, unclearedPrefix+c.target.Name())
+}
+
+// ForgetUncleared removes the lists of all targets from dir, which is a [Notifier.Dir], so that the next Notifier
+// sends no end of an earlier alarm. It is for a machine that has lost the state from which it would find those
+// alarms again. No Notifier may be running, and the caller syncs dir.
+func ForgetUncleared(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), unclearedPrefix) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
 }
 
 // load reads the state that the previous process has saved.
