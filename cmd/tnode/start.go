@@ -15,6 +15,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
+	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/journal"
@@ -75,7 +76,7 @@ func start(c *cli.Context) error {
 		for _, w := range warnings {
 			fmt.Fprintln(c.App.ErrWriter, "Warning:", w)
 		}
-		if err := checkKeyFiles(config); err != nil {
+		if err := checkFiles(config); err != nil {
 			return &exitError{exitUsage, err}
 		}
 		return nil
@@ -142,13 +143,26 @@ func printConfig(out io.Writer, file conf.Config) {
 	}
 }
 
-// checkKeyFiles reads the keys and certificates with the same privileges as a starting host.
+// checkFiles checks the keys, the log directory and the certificates with the same privileges as a starting host.
 // It may therefore drop root privileges.
-func checkKeyFiles(config conf.Config) error {
-	if _, err := keyfile.ReadSecrets(config); err != nil || !config.UsesTLS() {
+func checkFiles(config conf.Config) error {
+	secrets, err := keyfile.ReadSecrets(config)
+	if err != nil {
 		return err
 	}
-	_, err := openCertificatesAsOwner(config)
+	ownerName, err := owner.Become(config.DataDir)
+	if err != nil {
+		return err
+	}
+
+	// Without that switch, this process may not be the user that runs the host.
+	if ownerName != "" && errors.Is(unix.Access(config.LogDir, unix.W_OK), fs.ErrPermission) {
+		return fmt.Errorf("logDir %s is not writable for %s, which runs the host: give it to that user (chown)", config.LogDir, ownerName)
+	}
+
+	if config.UsesTLS() {
+		_, err = node.OpenCertificates(config, secrets, slog.Default())
+	}
 	return err
 }
 
@@ -195,7 +209,7 @@ func ballast() []byte {
 func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
 	f, timedOut, err := node.OpenLog(config.LogDir)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, nil, fmt.Errorf("%w: set logDir", err)
+		return nil, nil, fmt.Errorf("%w: give that directory to the user that runs tnode (chown), or set another logDir", err)
 	}
 	if err != nil {
 		return nil, nil, err

@@ -92,8 +92,13 @@ func TestRootPreservesFileOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	host.ExpectStartFailure("a file that belongs to root", "permission denied", "chown -R")
+
+	mustRunTnode(t, "start", "-C", "-c", host.Conf)
 	if err := os.Chown(filepath.Join(host.Dir, "log"), 0, 0); err != nil {
 		t.Fatal(err)
+	}
+	if code, out := runTnode(t, "start", "-C", "-c", host.Conf); code != 2 || !strings.Contains(out, "chown") {
+		t.Errorf("start -C with a directory of logs that belongs to root: code %d, %s", code, out)
 	}
 	host.ExpectStartFailure("a directory of logs that belongs to root", "permission denied", "now running as user 54321")
 }
