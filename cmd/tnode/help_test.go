@@ -21,6 +21,7 @@ func TestHelpTopics(t *testing.T) {
 		{"DIVERGED", "(tnode help reference/rare-failures#two-masters)", "### NO_MASTER"},
 		{"disk_full", "### DISK_FULL", ".md"},
 		{"0x060B", "older than KEEP allows", "### 0x2605"},
+		{"1547", "### 0x060B", "### 0x2605"},
 		{"0x60b", "### 0x060B", "### 0x2605"},
 		{"repair/troubleshooting", "Replace a disk", "<!--"},
 		{"PIPE_STOPPED", "### PIPE_STOPPED", "### DIVERGED"},

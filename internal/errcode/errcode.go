@@ -286,8 +286,9 @@ const (
 	ColumnName = 0x2602
 
 	// NoTable reads "Table does not exist".
-	// The database has no table of that name. `SHOW STABLES` and `SHOW TABLES` list them, and a name with capitals needs
-	// backquotes. From `UNDROP` or `UNDELETE`, the error means that the trash does not have the data.
+	// The database has no table of that name. `SHOW plant.STABLES` and `SHOW plant.TABLES` list those of the database `plant`.
+	// A name with capitals needs backquotes, and a collector's table exists only after its first row.
+	// From `UNDROP` or `UNDELETE`, the error means that the trash does not have the data.
 	// See tnode help reference/names#capitals.
 	NoTable = 0x2603
 
@@ -363,7 +364,7 @@ const (
 // Statements.
 const (
 	// NotSupported reads "is not supported in this version" or "are not supported in this version".
-	// The statement uses a feature of TDengine that tnode does not have.
+	// The statement uses a feature that tnode does not have. In place of `UPDATE`, write the row again with the same timestamp.
 	// See tnode help reference/limitations#sql-and-clients.
 	NotSupported = 0x0100
 

@@ -18,9 +18,12 @@ const ErrorTextLabel = "- Text: "
 // printedCode matches an error code as the shell and the drivers print it, or as the JSON of a response has it.
 var printedCode = regexp.MustCompile(`(?i)\b(0x[0-9a-f]{1,4})\b|"code": ?([1-9]\d*)`)
 
-// ErrorTopic returns the topic of an error code, such as 0x060B or 0x60b. The manual need not have that topic.
+// ErrorTopic returns the topic of an error code, such as 0x060B, 0x60b or 1547. The manual need not have that topic.
 // The result is empty if code is anything else.
 func ErrorTopic(code string) string {
+	if _, err := strconv.Atoi(code); err == nil { // programs see the decimal number
+		code = `"code":` + code
+	}
 	if printedCode.FindString(code) != code {
 		return ""
 	}

@@ -28,7 +28,7 @@ func TestFirstTasks(t *testing.T) {
 		blocks := docs.Blocks(t, page+"#create-an-account-for-a-program", "sh")
 		password, _, _ := strings.Cut(a.Run(t, blocks[0]), "\n")
 		site.CopyCA(site.Arbitrator, "ca.crt")
-		site.Arbitrator.Run(t, readme.Typing(password, strings.TrimSpace(blocks[1])), "1 row")
+		site.Arbitrator.Run(t, readme.Typing(password, strings.TrimSpace(blocks[1])), `{"code":0`)
 	})
 
 	testsite.Step(t, "retention", func(t *testing.T) {
