@@ -22,10 +22,11 @@ const (
 )
 
 // A fleet is the collectors of a large site. Each has its own account and TLS connections, and one series in plant.gates.
-// The level of the first one is 95, and that of the others 50.
+// Each has the level 50, but the first one has 95 until emptied is set.
 type fleet struct {
 	*machines
 	acknowledged [gatewayCount]atomic.Int64 // the rows of each gateway
+	emptied      atomic.Bool
 	stop         func()
 }
 
@@ -60,13 +61,12 @@ func (b *machines) startFleet() *fleet {
 
 // run sends the rows of one gateway until ctx ends. Like Telegraf, it tries both hosts, and keeps a row until one takes it.
 func (f *fleet) run(ctx context.Context, n int, token string, c *http.Client) {
-	level := 50
-	if n == 0 {
-		level = 95
-	}
-
 	var line string
 	for pause := gatewayInterval * time.Duration(n) / gatewayCount; loop.Pause(ctx, pause) == nil; pause = gatewayInterval {
+		level := 50
+		if n == 0 && !f.emptied.Load() {
+			level = 95
+		}
 		if line == "" {
 			line = fmt.Sprintf("gates,gate=%d level=%d,n=%di %d", n, level, f.acknowledged[n].Load(), time.Now().UnixNano())
 		}

@@ -212,6 +212,21 @@ func (b *machines) powerOn(name string, options ...string) {
 	})
 }
 
+// switchOn is like powerOn, but lets tnode see the new boot ID, by which it recognizes a boot. systemd-nspawn provides
+// that ID. On Debian 12, three options of the sandbox would hide it behind a /proc of their own.
+func (b *machines) switchOn(name string, options ...string) {
+	unit := filepath.Join(b.dir, name, "boot.conf")
+	b.must(os.WriteFile(unit, []byte("[Service]\nProtectProc=default\nProtectKernelTunables=false\nProtectControlGroups=false\n"), 0o644))
+	b.powerOn(name, append(options, "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")...)
+}
+
+// checkBootIDs checks the rig itself: without the new boot ID, a host would not wait for the other one.
+func (b *machines) checkBootIDs() {
+	for _, name := range dataHosts {
+		b.sh(name, "cmp <(cat /proc/sys/kernel/random/boot_id) <(cat /proc/$(systemctl show --value -p MainPID tnoded)/root/proc/sys/kernel/random/boot_id)")
+	}
+}
+
 // initOf returns process 1 of a machine, which is the child of the systemd-nspawn process parent. It
 // returns 0 until that child runs systemd, because earlier children only set up the container.
 func initOf(parent int) int {
@@ -233,6 +248,14 @@ func (b *machines) awaitBoot(name string) {
 		}
 	}
 	b.t.Fatalf("%s did not finish booting", name)
+}
+
+// powerOff shuts a machine down in order.
+func (b *machines) powerOff(name string) {
+	pid := b.initPID[name]
+	_, _ = b.try(name, "systemctl --no-block poweroff") // the shutdown may kill the command
+	b.wait("the shutdown of "+name, func() bool { return !alive(pid) })
+	delete(b.initPID, name)
 }
 
 // crash simulates a power loss by killing a machine's process 1.
@@ -282,6 +305,13 @@ func (b *machines) runLocal(args ...string) {
 	b.t.Helper()
 	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 		b.t.Errorf("%s: %v: %s", strings.Join(args, " "), err, out)
+	}
+}
+
+func (b *machines) must(err error) {
+	b.t.Helper()
+	if err != nil {
+		b.t.Fatal(err)
 	}
 }
 

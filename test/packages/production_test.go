@@ -241,7 +241,9 @@ func (b *machines) installTelegraf() {
 	const w = rig.Arbitrator
 	b.runLocal(append(inParentMounts, "cp", filepath.Join(os.Getenv("CLIENTS_DIR"), "telegraf/bin/telegraf"), b.root(w)+"/usr/bin")...)
 	b.sh(w, writeFile("/etc/telegraf/telegraf.conf", "[agent]\ninterval = '1s'\nflush_interval = '1s'"))
-	b.sh(w, writeFile("/etc/systemd/system/telegraf.service", `[Service]
+	b.sh(w, writeFile("/etc/systemd/system/telegraf.service", `[Unit]
+After=mosquitto.service
+[Service]
 User=telegraf
 ExecStart=/usr/bin/telegraf --config /etc/telegraf/telegraf.conf --config-directory /etc/telegraf/telegraf.d`))
 	b.sh(w, "useradd -r telegraf; mkdir /etc/telegraf/telegraf.d; systemctl daemon-reload")

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -75,13 +73,6 @@ func bootSite(t *testing.T, version string) *site {
 	return s
 }
 
-func (s *site) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
 func dataDir(name string) string { return "/var/lib/" + program(name) }
 
 // mountData powers on the data disk of a machine, checks its file system and mounts it, as a boot does.
@@ -91,14 +82,6 @@ func (s *site) mountData(name string) {
 	s.checkFileSystem(name, device)
 	s.runLocal(slices.Concat(inParentMounts, []string{"mount", "--mkdir", device, s.root(name) + dataDir(name)})...)
 	s.mounted[name] = true
-}
-
-// switchOn begins to boot a machine with a new boot ID, by which tnode recognizes a boot. systemd-nspawn provides
-// that ID. On Debian 12, three options of the sandbox would hide it behind a /proc of their own.
-func (s *site) switchOn(name string) {
-	unit := filepath.Join(s.dir, name, "boot.conf")
-	s.must(os.WriteFile(unit, []byte("[Service]\nProtectProc=default\nProtectKernelTunables=false\nProtectControlGroups=false\n"), 0o644))
-	s.powerOn(name, "--bind-ro="+unit+":/run/systemd/system/tnoded.service.d/boot.conf")
 }
 
 // switchOff kills a machine, and unmounts its data disk.
@@ -112,10 +95,7 @@ func (s *site) switchOff(name string) {
 
 // shutDown stops a machine in order, as the software of a UPS does.
 func (s *site) shutDown(name string) {
-	pid := s.initPID[name]
-	_, _ = s.try(name, "systemctl --no-block poweroff") // the shutdown may kill the command
-	s.wait("the shutdown of "+name, func() bool { return !alive(pid) })
-	delete(s.initPID, name)
+	s.powerOff(name)
 
 	// The mount namespace of another machine may hold the file system, and umount then flushes nothing.
 	s.runLocal(slices.Concat(inParentMounts, []string{"sync", "--file-system", s.root(name) + dataDir(name)})...)
@@ -149,13 +129,6 @@ func (s *site) awaitNewRow() {
 	s.t.Helper()
 	sent := s.lastSent.Load()
 	s.wait("a new row to be acknowledged", func() bool { return s.lastAcknowledged.Load() > sent })
-}
-
-// checkBootIDs checks the rig itself: without the new boot ID, a host would not wait for the other one.
-func (s *site) checkBootIDs() {
-	for _, name := range dataHosts {
-		s.sh(name, "cmp <(cat /proc/sys/kernel/random/boot_id) <(cat /proc/$(systemctl show --value -p MainPID tnoded)/root/proc/sys/kernel/random/boot_id)")
-	}
 }
 
 // checkUnharmed checks that the site has needed no person, and blames no disk.

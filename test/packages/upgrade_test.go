@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,31 +17,36 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
-// TestUpgrade replaces the packages of the previous release on one machine after another under a write load.
-// The site is the README's, with MQTT, the stream of the guide, 400 collectors, an active alarm and a triangle of pipes.
-// No client is touched, and no false alert may be sent.
+// TestUpgrade replaces the packages of the previous release on one machine after another, and then reboots each, under a write load.
+// The site is the README's, with MQTT, the stream of the guide, 400 collectors, an active alarm, a full series of backups and
+// a triangle of pipes. No client is touched, no backup may expire early, and no false alert may be sent.
 // A modified configuration file must be kept although the new package ships a different one.
 func TestUpgrade(t *testing.T) {
-	b, _ := readmeSite(t, "previous")
+	const guide = "guides/operate/upgrade.md"
+	b := bootWithShare(t, "previous", "next")
+	b.setUpAsInReadme()
 	clients := b.clients(b.trusted())
 	mqtt := b.subscribe()
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
 	must(t, clients, previousStream)
 	b.startOffice()
 	b.startDepot()
+	b.sh(rig.Arbitrator, "systemctl add-wants multi-user.target exim4 mosquitto telegraf depot") // they must return after a boot
 	fleet := b.startFleet()
 	must(t, clients, "CREATE ALARM full ON plant.gates WHEN level > 90")
 	b.awaitMail("raised: full gate=0")
+	nights, savedMessages := b.fillSeries(), mqtt.wantedCount()
 	configs := map[string]string{rig.A: "/etc/tnode/tnode.cfg", rig.Arbitrator: "/etc/default/tarbitrator"}
 	for name, file := range configs {
 		b.sh(name, "echo '# ours' >>"+file)
 	}
 
-	page := b.page("guides/operate/upgrade.md")
+	page := b.page(guide)
 	if len(page) != 4 {
 		t.Fatalf("the page has %d shell blocks, want one for each machine and one for the downgrade", len(page))
 	}
@@ -49,33 +55,43 @@ func TestUpgrade(t *testing.T) {
 	b.takeMail()
 
 	l := load.Start(t, clients, "plant.t")
-	step := func(k block, version string) {
+	step := func(name string, restart func(), trueMails string) {
 		mqtt.publish()
-		b.replacePackage(clients, l, k, version)
+		b.checkHandover(clients, l, name, restart)
 		mqtt.publish()
 		b.awaitSummaryAndCopy(mqtt)
 		fleet.awaitEachWrites()
+		b.checkMails(trueMails)
 	}
+	install := func(k block, version string) {
+		step(k.machine, func() { b.replacePackage(clients, k, version) }, mailsOfRestart[k.machine])
+	}
+
+	b.follow(block{machine: rig.A, lines: []string{docs.Command(t, guide, "tnode backup")}})
 	b.version = "next"
 	b.sh(office, second.lines[0]+"; systemctl restart depot") // the sink of a pipe comes first
-	step(arbitrator, "next")
-	step(second, "next")
-	step(back, "previous")
-	step(second, "next")
-	step(first, "next")
+	install(arbitrator, "next")
+	install(second, "next")
+	install(first, "next")
+	if level.Newest == level.OldestPeer { // without a new level, even a complete upgrade can be undone
+		install(back, "previous")
+		install(second, "next")
+	}
 	b.awaitOutput(rig.A, "tnode status", fmt.Sprintf(", level %d", level.Newest))
 
+	for _, name := range []string{rig.Arbitrator, rig.B, rig.A} {
+		step(name, func() { b.reboot(clients, name) }, mailsOfReboot[name])
+	}
+	b.checkBootIDs()
+
+	b.checkSeriesContinue(nights)
 	mqtt.checkSession(rig.B)
-	backups := b.sh(rig.A, listBackups)
-	b.checkChanges(clients)
-	b.checkScheduleContinues(rig.A, backups) // a new name starts a backup
-	mqtt.publish()
-	b.awaitSummaryAndCopy(mqtt)
+	fleet.emptied.Store(true)
+	b.awaitMail("cleared: full gate=0")
 	l.Check()
 	fleet.checkRows()
-	b.awaitOutput(rig.A, "tnode sql -s 'SHOW VALUE ALARMS'", "gate=0")
-	b.checkMailsOfUpgrade()
 	b.awaitOutput(rig.A, "tnode pipe check --sink-password-file root.txt && echo confirmed", "confirmed")
+	b.checkMails("cleared: full gate=0")
 
 	for name, file := range configs {
 		b.sh(name, "grep -x '# ours' "+file)
@@ -84,6 +100,7 @@ func TestUpgrade(t *testing.T) {
 	for _, name := range rig.AllMachines {
 		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
+	b.checkRestore(nights[0][keptBackups-1], savedMessages)
 }
 
 // previousStream is the statement in the guide of the previous release.
@@ -98,7 +115,7 @@ func (b *machines) startOffice() {
 	b.sh(office, "dpkg -i tnode_*.deb; tnode init --tls w.example.com")
 	b.follow(block{machine: office, lines: []string{"tnode password"}})
 
-	for _, version := range versions {
+	for _, version := range b.versions {
 		b.sh(rig.A, writeFile("/root/"+version+"/root.txt", rig.Password)+"chmod 600 /root/*/root.txt")
 	}
 	b.sh(rig.A, writeFile("office.crt", b.sh(office, "cat /etc/tnode/ca.crt")))
@@ -112,7 +129,8 @@ const onDepot = "tnode() { command tnode \"$1\" -c /srv/depot \"${@:2}\"; }; "
 // startDepot creates the third cluster. It gets the rows of the site both directly and through the office.
 func (b *machines) startDepot() {
 	b.sh(office, "mkdir /srv/depot;"+onDepot+"tnode init --tls --set httpPort=7041 --set dataDir=/srv/depot/data w.example.com:7030")
-	b.sh(office, "systemd-run --unit=depot tnode start -c /srv/depot")
+	const unit = "[Service]\nExecStart=/usr/bin/tnode start -c /srv/depot"
+	b.sh(office, writeFile("/etc/systemd/system/depot.service", unit)+"systemctl start depot")
 	b.awaitOutput(office, onDepot+"tnode sql -s 'SHOW DNODES'", "ready")
 	b.sh(office, onDepot+fmt.Sprintf("tnode sql -s \"ALTER USER root PASS '%s'\"", rig.Password))
 
@@ -123,15 +141,42 @@ func (b *machines) startDepot() {
 	}
 }
 
-// trueOfUpgrade matches the mails that an upgrade may cause: on a busy machine, a restart takes long enough for an alert.
-var trueOfUpgrade = regexp.MustCompile(`raised: many|HOST_OFFLINE|ARBITRATOR_UNREACHABLE|ASYNC`)
-
-func (b *machines) checkMailsOfUpgrade() {
-	for _, m := range b.takeMail() {
-		if subject := m.Header.Get("Subject"); !trueOfUpgrade.MatchString(subject) {
-			b.t.Errorf("the upgrade has caused the mail %s", subject)
-		}
+// These patterns match the subjects of the mails that are true of a step on a machine.
+var (
+	// On a busy machine, a restart takes long enough for an alert.
+	mailsOfRestart = map[string]string{
+		rig.A:          `(raised|cleared): HOST_OFFLINE dnode 1 \S+ after a clean shutdown`,
+		rig.B:          `(raised|cleared): HOST_OFFLINE dnode 2 \S+ after a clean shutdown`,
+		rig.Arbitrator: `(raised|cleared): ARBITRATOR_UNREACHABLE arbitrator`,
 	}
+	// The mail server is down together with the arbitrator.
+	mailsOfReboot = map[string]string{
+		rig.A:          `(raised|cleared): HOST_OFFLINE dnode 1 \S+ for maintenance`,
+		rig.B:          `(raised|cleared): HOST_OFFLINE dnode 2 \S+ for maintenance`,
+		rig.Arbitrator: mailsOfRestart[rig.Arbitrator] + `|(raised|cleared): ALERT_FAILS dnode|test: alerts from dnode \d are delivered again`,
+	}
+)
+
+// checkMails empties the inbox, until each alarm that was raised there is cleared. Each subject must begin with pattern.
+func (b *machines) checkMails(pattern string) {
+	b.t.Helper()
+	isTrue := regexp.MustCompile("^(" + pattern + ")").MatchString
+	raised := map[string]bool{}
+	b.wait("each raised alarm to be cleared", func() bool {
+		for _, m := range b.takeMail() {
+			subject := m.Header.Get("Subject")
+			if !isTrue(subject) {
+				b.t.Errorf("got the mail %q, want only %q", subject, pattern)
+			}
+			switch words := strings.Fields(subject); words[0] {
+			case "raised:":
+				raised[words[1]] = true
+			case "cleared:":
+				delete(raised, words[1])
+			}
+		}
+		return len(raised) == 0
+	})
 }
 
 // awaitSummaryAndCopy waits until all three clusters have all messages, and the summary of the last one.
@@ -145,64 +190,88 @@ func (b *machines) awaitSummaryAndCopy(mqtt *subscription) {
 	b.awaitOutput(office, onDepot+countMessages, mqtt.wantedCount())
 }
 
-// checkChanges creates an alarm. It also adds an alias of b, which the clients must accept with the ca.crt of the
-// previous release.
-func (b *machines) checkChanges(clients *client.Client) {
-	b.sh(rig.B, `tnode sql -s "CREATE OR REPLACE ALARM many ON plant.pumps WHEN n > 100"`)
-	b.awaitMail("raised: many")
-
-	b.sh(rig.B, "tnode init --tls-names b2.example.com; systemctl restart tnoded")
-	b.awaitHealthy(clients)
-	b.awaitOutput(rig.A, remoteSQL("b2", "SELECT UPPER('verified')"), "VERIFIED")
-}
-
-// listBackups prints the complete backups on a host's share, one on each line.
-const listBackups = "ls /mnt/nas/*/*/whole"
-
-// checkScheduleContinues waits until the schedule has added a backup to the earlier ones of a host, and verifies them all.
-func (b *machines) checkScheduleContinues(name, earlier string) {
-	b.wait("a scheduled backup on "+name, func() bool { return b.sh(name, listBackups) != earlier })
-	if all := b.sh(name, listBackups); !strings.HasPrefix(all, earlier) {
-		b.t.Errorf("%s has the backups\n%swant them to begin with\n%s", name, all, earlier)
-	}
-	b.awaitOutput(name, "tnode backup verify /mnt/nas && echo verified", "verified")
-}
-
 // maxStall is longer than any leader transfer, even on a busy machine. It catches waits that are not
 // caused by an election. Elections are counted separately.
 const maxStall = 5 * time.Second
 
-// replacePackage runs a block in the package directory of a version. The master must transfer each
-// group once. Any other machine must cause no election.
-func (b *machines) replacePackage(clients *client.Client, l *load.Load, k block, version string) {
+// checkHandover runs restart, which stops the program of a machine and returns when the cluster is healthy again.
+// The master must transfer each group once. Any other machine must cause no election.
+func (b *machines) checkHandover(clients *client.Client, l *load.Load, name string, restart func()) {
 	b.t.Helper()
-	process, terms, want := b.process(k.machine), b.terms(), 0
-	if k.machine == b.master(clients) {
+	process, terms, want := b.process(name), b.terms(), 0
+	if name == b.master(clients) {
 		want = 1
 	}
+	restart()
+	if b.process(name) == process {
+		b.t.Errorf("%s still runs the same process", name)
+	}
+
+	for group, term := range b.terms() {
+		if got := term - terms[group]; got != want {
+			b.t.Errorf("%s: %d elections in %s, want %d: %v", name, got, group, want, must(b.t, clients, "SHOW FAILOVERS").Data)
+		}
+	}
+	if want == 1 { // it must be a leader transfer, not an election after a timeout
+		b.wait("a change of master with the cause stopped or requested", func() bool {
+			s, err := clients.Status(b.t.Context(), endPoint(name))
+			return err == nil && len(s.Failovers) > 0 && slices.Contains([]string{"stopped", "requested"}, s.Failovers[0].Cause)
+		})
+	}
+	longest := l.MaxLatency()
+	b.t.Logf("%s is back: %d leader transfers, clients waited %v at most", name, want, longest.Round(time.Millisecond))
+	if longest > maxStall {
+		b.t.Errorf("clients waited %v for %s", longest, name)
+	}
+}
+
+// replacePackage runs a block in the package directory of a version.
+func (b *machines) replacePackage(clients *client.Client, k block, version string) {
+	b.t.Helper()
 	b.version = version
 	b.follow(k)
 	b.awaitHealthy(clients)
 	running := b.sh(k.machine, "/proc/$(systemctl show --value -p MainPID "+program(k.machine)+"d)/exe -V")
-	if b.process(k.machine) == process || strings.Contains(running, "next") != (version == "next") {
+	if strings.Contains(running, "next") != (version == "next") {
 		b.t.Errorf("%s runs %s, want the program of %s", k.machine, running, version)
 	}
-	for group, term := range b.terms() {
-		if got := term - terms[group]; got != want {
-			b.t.Errorf("%s: %d elections in %s, want %d: %v", k.machine, got, group, want, must(b.t, clients, "SHOW FAILOVERS").Data)
-		}
+}
+
+const (
+	// rebootTime exceeds the 15 seconds of a BLACKOUT. A container would be back too soon for any alert.
+	rebootTime = 20 * time.Second
+	// maxReturnTime is half of the time for which a host waits after a boot, if it misses the other host.
+	maxReturnTime = time.Minute
+)
+
+// reboot follows the guide for one machine. It runs the commands on a.
+func (b *machines) reboot(clients *client.Client, name string) {
+	b.t.Helper()
+	machine := name + ".example.com"
+	if name == rig.Arbitrator {
+		machine = "arbitrator"
 	}
-	if want == 1 { // it must be a leader transfer, not an election after a timeout
-		b.wait("a change of master with the cause stopped", func() bool {
-			s, err := clients.Status(b.t.Context(), endPoint(k.machine))
-			return err == nil && len(s.Failovers) > 0 && s.Failovers[0].Cause == "stopped"
-		})
+	run := func(prefix string) {
+		command := docs.Command(b.t, "guides/operate/maintenance.md#take-a-host-down-for-maintenance", prefix)
+		b.follow(filledIn([]block{{machine: rig.A, lines: []string{command}}}, "b.example.com", machine)...)
 	}
-	longest := l.MaxLatency()
-	b.t.Logf("%s has the package of %s: %d leader transfers, clients waited %v at most", k.machine, version, want, longest.Round(time.Millisecond))
-	if longest > maxStall {
-		b.t.Errorf("clients waited %v for %s", longest, k.machine)
+
+	run("tnode drain")
+	b.powerOff(name)
+	b.must(b.Cut(name))
+	time.Sleep(rebootTime)
+	b.must(b.Plug(name))
+
+	began := time.Now()
+	b.startWithShare(name)
+	run("tnode undrain")
+	b.awaitHealthy(clients)
+	took := time.Since(began).Round(time.Second)
+	b.t.Logf("the cluster is healthy %v after the boot of %s", took, name)
+	if took > maxReturnTime {
+		b.t.Errorf("%s has needed %v to return, want at most %v", name, took, maxReturnTime)
 	}
+	b.wait("a mail about the reboot", func() bool { return b.sh(rig.Arbitrator, "ls "+inbox) != "" })
 }
 
 var termSample = regexp.MustCompile(`(?m)^tnode_group_term(\S+) (\d+)$`)
