@@ -58,6 +58,14 @@ func (n *Node) onRejected(view *meta.View, by peer.Remote, cause peer.StaleCause
 	}
 }
 
+// onAdmitted is called when a peer accepts this directory. A replaced arbitrator counts neither here nor in
+// onRejected, or it could silence the true verdict of its successor.
+func (n *Node) onAdmitted(view *meta.View, by peer.Remote) {
+	if by.Role == peer.Arbitrator && !view.HasReplaced(by.UUID) {
+		n.admitted.Store(true)
+	}
+}
+
 // refutes reports whether this host knows that an arbitrator's rejection is false. That keeps an arbitrator
 // from stopping hosts that serve.
 //
@@ -164,8 +172,8 @@ func (n *Node) receive(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
-	} else if r.Role == peer.Arbitrator {
-		n.admitted.Store(true)
+	} else {
+		n.onAdmitted(n.host.View(), r)
 	}
 	n.gossip.OnLinkChange(r, s)
 	if !n.isStale() {

@@ -14,6 +14,7 @@ import (
 // A rejection by a data host always stops a host. A rejection by an arbitrator does so only if no
 // arbitrator has admitted this process, and not once it is replaced. TestArbitratorCannotCondemn has the cause Abandoned.
 func TestStaleRejectionSources(t *testing.T) {
+	host := peer.Remote{Role: peer.Member, Host: 2, UUID: id.UUID{2}}
 	arbitrator := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{9}, Host: 7}
 	outgoing := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{10}}
 	replaced := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{11}}
@@ -26,25 +27,26 @@ func TestStaleRejectionSources(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		admitted bool
-		by       peer.Remote
-		cause    peer.StaleCause
-		stops    bool
+		admittedBy peer.Remote
+		by         peer.Remote
+		cause      peer.StaleCause
+		stops      bool
 	}{
-		"a data host":                        {true, peer.Remote{Role: peer.Member, Host: 2, UUID: id.UUID{2}}, peer.Outdated, true},
-		"the arbitrator at the start":        {false, arbitrator, peer.Outdated, true},
-		"the same, after a recovery":         {false, arbitrator, peer.Abandoned, true},
-		"the arbitrator later":               {true, arbitrator, peer.Outdated, false},
-		"the same, with the text of a clone": {true, arbitrator, peer.Cloned, false},
-		"a former one that still votes":      {false, outgoing, peer.Outdated, true},
-		"a former one that has no vote left": {false, replaced, peer.Outdated, false},
+		"a data host":                        {arbitrator, host, peer.Outdated, true},
+		"the arbitrator at the start":        {host, arbitrator, peer.Outdated, true},
+		"the same, after a recovery":         {host, arbitrator, peer.Abandoned, true},
+		"the arbitrator later":               {arbitrator, arbitrator, peer.Outdated, false},
+		"the same, with the text of a clone": {arbitrator, arbitrator, peer.Cloned, false},
+		"a former one that still votes":      {host, outgoing, peer.Outdated, true},
+		"a former one that has no vote left": {host, replaced, peer.Outdated, false},
+		"its successor, after its admission": {replaced, arbitrator, peer.Outdated, true},
 	} {
 		rec, err := record.Open(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
-		n.admitted.Store(c.admitted)
+		n.onAdmitted(view, c.admittedBy)
 		n.onRejected(view, c.by, c.cause, "a reason")
 		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)
