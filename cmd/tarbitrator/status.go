@@ -119,7 +119,8 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	}
 
 	if len(st.Clusters) == 0 {
-		p.Printf("\nNo cluster has enrolled yet. A cluster does so by itself once its hosts have\n'arbitrator HOST:PORT' in their configuration, which tnode init writes.\n")
+		p.Printf("\nNo cluster has enrolled yet. A cluster does so by itself once its hosts have\n")
+		p.Printf("'arbitrator HOST:PORT' in their configuration, which tnode init writes.\n")
 	}
 
 	slices.SortStableFunc(st.Clusters, func(a, b arbitrator.ClusterStatus) int { return problemCount(b) - problemCount(a) })

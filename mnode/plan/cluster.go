@@ -82,7 +82,8 @@ func (p *planner) finishSecretChange() {
 		return
 	}
 	if len(p.view.Former) > 0 {
-		wait("the former arbitrator %s is still being removed; if that lasts although both hosts are in sync, switch it off", p.view.Former[0].EndPoint)
+		wait("the former arbitrator %s is still being removed; if that lasts although both hosts are in sync, switch it off",
+			p.view.Former[0].EndPoint)
 		return
 	}
 
