@@ -28,7 +28,7 @@ func TestSingleServerBecomesPair(t *testing.T) {
 	site.StartArbitrator("w.example.com")
 	a, b := site.Hosts[0], site.BootHost("b.example.com")
 
-	a.Run(t, docs.Command(t, section, "tnode init "))
+	a.Run(t, docs.Command(t, section, "tnode init --arbitrator "))
 	a.Service.Stop()
 	a.Service.Start()
 	awaitOutput(t, a, "tnode status", "unused")
