@@ -61,6 +61,31 @@ func TestOutageWithInterval(t *testing.T) {
 	}
 }
 
+// The pauses of a long outage must not delay what follows once the sink answers again.
+func TestAnswerAfterOutageIsFollowedUpAtOnce(t *testing.T) {
+	firstAnswer := func(cause Cause) *streamSim {
+		s := newThinStream()
+		s.latest++
+		s.fails = map[Action]Cause{Ship: Unavailable, Handshake: Unavailable}
+		s.run(s.now + time.Hour)
+
+		s.fails = map[Action]Cause{Ship: cause, Handshake: cause}
+		s.actions = map[Action]int{}
+		s.run(s.due.backoffEnd + time.Millisecond)
+		return s
+	}
+
+	s := firstAnswer(Refused)
+	if s.run(s.now + MaxRefusals*refusedBackoff); s.Retry.Refusals != MaxRefusals {
+		t.Errorf("got %d refusals, want the %d that stop the stream", s.Retry.Refusals, MaxRefusals)
+	}
+
+	s = firstAnswer(UnknownTable)
+	if attempts := s.actions[Handshake]; attempts != 2 {
+		t.Errorf("got %d attempts, want a second one with the definitions", attempts)
+	}
+}
+
 func TestFullBatchesIgnoreInterval(t *testing.T) {
 	s := newThinStream()
 	s.latest++

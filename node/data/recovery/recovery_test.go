@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -142,4 +143,31 @@ func TestRecoveryBeginsAHistory(t *testing.T) {
 			t.Errorf("the log has %+v, the record %+v, want number 1 and an origin", got, plan.History)
 		}
 	})
+}
+
+// recordingMachine records the indexes of the entries that it applies.
+type recordingMachine struct {
+	consensus.StateMachine
+	applied []id.Index
+}
+
+func (m *recordingMachine) Apply(entries []consensus.Entry) ([]any, error) {
+	for _, e := range entries {
+		m.applied = append(m.applied, e.Index)
+	}
+	return make([]any, len(entries)), nil
+}
+
+// A state machine cannot decode the entries that Raft writes for itself.
+func TestReplayAppliesOnlyCommands(t *testing.T) {
+	var m recordingMachine
+	must(t, applyStored(&m, []wal.Entry{
+		{Index: 1}, // the first entry of a term
+		{Index: 2, Data: []byte("x")},
+		{Index: 3, Type: 2, Data: []byte("a membership change")},
+		{Index: 4, Data: []byte("a command")},
+	}))
+	if want := []id.Index{2, 4}; !slices.Equal(m.applied, want) {
+		t.Errorf("applied the entries %v, want %v", m.applied, want)
+	}
 }

@@ -38,6 +38,13 @@ func TestAlterSeveralOptions(t *testing.T) {
 	testhost.CheckRejected(t, c.Client, "ALTER DATABASE d DEGRADE 5s KEEP 500", errcode.Replica, "stopped at DEGRADE 5s, after it had run ALTER DATABASE d KEEP 500d")
 }
 
+// Only the restore of tnode init --from may create a database before its hosts have joined.
+func TestRestoredReplicasNeedHosts(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t)
+	testhost.CheckRejected(t, c.Client, "CREATE DATABASE d VGROUPS 1 REPLICA 2 RESTORED", errcode.OutOfDnodes, "more dnodes are needed")
+}
+
 // TestKeep checks that rows expire without further writes, and that an altered KEEP applies to new
 // vgroups and to a restored backup. A longer KEEP reveals the rows that a shorter one has hidden.
 func TestKeep(t *testing.T) {
