@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -44,7 +45,7 @@ func (n *Node) onRejected(view *meta.View, by peer.Remote, cause peer.StaleCause
 	switch {
 	case by.Role == peer.Member:
 		r = staleRejection{cause: cause, reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
-	case n.refutes(cause):
+	case n.refutes(by.UUID, cause):
 		n.ignoredOnce.Do(func() {
 			n.log.Error("ignoring the arbitrator's report of a stale data directory, because this process was admitted earlier; "+
 				"replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
@@ -58,12 +59,41 @@ func (n *Node) onRejected(view *meta.View, by peer.Remote, cause peer.StaleCause
 	}
 }
 
-// onAdmitted is called when a peer accepts this directory. A replaced arbitrator counts neither here nor in
-// onRejected, or it could silence the true verdict of its successor.
+// onAdmitted is called when a peer accepts this directory.
 func (n *Node) onAdmitted(view *meta.View, by peer.Remote) {
-	if by.Role == peer.Arbitrator && !view.HasReplaced(by.UUID) {
-		n.admitted.Store(true)
+	if by.Role == peer.Arbitrator {
+		n.admissions.add(view, by.UUID)
 	}
+}
+
+// admissions records which arbitrators have yet to judge this process. The zero value is ready, and is safe for concurrent use.
+//
+// One arbitrator's admission cannot speak for another: a spare that was reverted with the hosts has forgotten as much as they have.
+// But a directory that the cluster adopts after an admission gets no say, or a hostile arbitrator could judge again by renewing itself.
+type admissions struct {
+	mu      sync.Mutex
+	awaited map[id.UUID]bool // the cluster's arbitrators at the first admission, except those that have admitted; nil until then
+}
+
+// add records that an arbitrator has accepted this process. view is the host's current one.
+func (a *admissions) add(view *meta.View, arbitrator id.UUID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if a.awaited == nil {
+		a.awaited = map[id.UUID]bool{view.Arbitrator.UUID: true, view.Spare.UUID: true}
+		for _, former := range view.Former {
+			a.awaited[former.UUID] = true
+		}
+	}
+	delete(a.awaited, arbitrator)
+}
+
+// awaits reports whether this process is still starting, as far as that arbitrator is concerned.
+func (a *admissions) awaits(arbitrator id.UUID) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.awaited == nil || a.awaited[arbitrator]
 }
 
 // refutes reports whether this host knows that an arbitrator's rejection is false. That keeps an arbitrator
@@ -71,8 +101,8 @@ func (n *Node) onAdmitted(view *meta.View, by peer.Remote) {
 //
 // At a start the rejection counts, even if the other host is connected: both may have been reverted, and
 // the arbitrator is then the only machine that remembers their later state.
-func (n *Node) refutes(cause peer.StaleCause) bool {
-	if !n.admitted.Load() {
+func (n *Node) refutes(arbitrator id.UUID, cause peer.StaleCause) bool {
+	if n.admissions.awaits(arbitrator) {
 		return false
 	}
 

@@ -11,42 +11,55 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// A rejection by a data host always stops a host. A rejection by an arbitrator does so only if no
-// arbitrator has admitted this process, and not once it is replaced. TestArbitratorCannotCondemn has the cause Abandoned.
+// A rejection by a data host always stops a host. A rejection by an arbitrator does so only until that arbitrator has
+// admitted this process, and not once it is replaced. TestArbitratorCannotCondemn has the cause Abandoned.
 func TestStaleRejectionSources(t *testing.T) {
 	host := peer.Remote{Role: peer.Member, Host: 2, UUID: id.UUID{2}}
 	arbitrator := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{9}, Host: 7}
 	outgoing := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{10}}
 	replaced := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{11}}
+	spare := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{12}}
+	renewed := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{13}}
 	view := &meta.View{
-		Former: []meta.Arbitrator{{UUID: outgoing.UUID}, {UUID: replaced.UUID}},
-		Groups: []meta.Group{
-			{Members: []meta.Member{{Witness: true, UUID: outgoing.UUID}}},
-			{Members: []meta.Member{{Witness: true, UUID: replaced.UUID, Leaving: true}}},
-		},
+		Arbitrator: meta.Arbitrator{UUID: arbitrator.UUID},
+		Spare:      meta.Spare{UUID: spare.UUID},
+		Former:     []meta.Arbitrator{{UUID: outgoing.UUID}, {UUID: replaced.UUID}},
+		Groups: []meta.Group{{Members: []meta.Member{
+			{Witness: true, UUID: outgoing.UUID},
+			{Witness: true, UUID: replaced.UUID, Leaving: true},
+		}}},
 	}
 
+	type peers = []peer.Remote
 	for name, c := range map[string]struct {
-		admittedBy peer.Remote
+		admittedBy peers
 		by         peer.Remote
 		cause      peer.StaleCause
 		stops      bool
 	}{
-		"a data host":                        {arbitrator, host, peer.Outdated, true},
-		"the arbitrator at the start":        {host, arbitrator, peer.Outdated, true},
-		"the same, after a recovery":         {host, arbitrator, peer.Abandoned, true},
-		"the arbitrator later":               {arbitrator, arbitrator, peer.Outdated, false},
-		"the same, with the text of a clone": {arbitrator, arbitrator, peer.Cloned, false},
-		"a former one that still votes":      {host, outgoing, peer.Outdated, true},
-		"a former one that has no vote left": {host, replaced, peer.Outdated, false},
-		"its successor, after its admission": {replaced, arbitrator, peer.Outdated, true},
+		"a data host":                         {peers{arbitrator}, host, peer.Outdated, true},
+		"the arbitrator at the start":         {peers{host}, arbitrator, peer.Outdated, true},
+		"the same, after a recovery":          {peers{host}, arbitrator, peer.Abandoned, true},
+		"the arbitrator later":                {peers{arbitrator}, arbitrator, peer.Outdated, false},
+		"the same, with the text of a clone":  {peers{arbitrator}, arbitrator, peer.Cloned, false},
+		"a former one that still votes":       {peers{arbitrator}, outgoing, peer.Outdated, true},
+		"a former one that has no vote left":  {peers{host}, replaced, peer.Outdated, false},
+		"its successor, after its admission":  {peers{replaced}, arbitrator, peer.Outdated, true},
+		"the arbitrator after the spare":      {peers{spare}, arbitrator, peer.Outdated, true},
+		"the spare after the arbitrator":      {peers{arbitrator}, spare, peer.Outdated, true},
+		"the spare after both":                {peers{arbitrator, spare}, spare, peer.Outdated, false},
+		"the arbitrator after its return":     {peers{arbitrator, spare}, arbitrator, peer.Outdated, false},
+		"a new directory at the start":        {peers{host}, renewed, peer.Outdated, true},
+		"a new directory after any admission": {peers{spare}, renewed, peer.Outdated, false},
 	} {
 		rec, err := record.Open(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
-		n.onAdmitted(view, c.admittedBy)
+		for _, by := range c.admittedBy {
+			n.onAdmitted(view, by)
+		}
 		n.onRejected(view, c.by, c.cause, "a reason")
 		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)
