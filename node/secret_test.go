@@ -1,8 +1,16 @@
 package node_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/node/host/invite"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -54,4 +62,25 @@ func TestSecretOfIdleArbitrator(t *testing.T) {
 	}
 	query(t, cl.Client, "CREATE DATABASE d REPLICA 2")
 	await(t, "the arbitrator votes again", arbitratorReady)
+}
+
+// A holder of the old secret can store a join token that never expires. No statement lists it, and it would give
+// away the new secret.
+func TestSecretRotationRevokesJoinToken(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t)
+	cluster := c.Services(0).Cluster
+	host := cluster.View().Dnodes[0]
+	token, setting, err := invite.NewToken(host.UUID, time.Now().Add(24*time.Hour))
+	expect.Equal(t, err, nil)
+	expect.Equal(t, cluster.Exec(t.Context(), command.SetSetting{Name: conf.Invitation, Value: setting}), nil)
+
+	key, endPoint := peer.NewKey(), host.EndPoint
+	_, err = token.Preview(t.Context(), endPoint, key)
+	expect.Equal(t, err, nil)
+
+	c.Exec("ALTER CLUSTER SECRET")
+	if _, err := token.Preview(t.Context(), endPoint, key); !strings.Contains(fmt.Sprint(err), "run tnode invite") {
+		t.Errorf("after the change, the token gives %v, want a refusal", err)
+	}
 }

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -59,8 +61,14 @@ func (h *Host) persistHistory(v *meta.View) bool {
 }
 
 // ChangeSecret rotates the cluster secret (ALTER CLUSTER SECRET). The old secret remains valid
-// until every host and the arbitrator have the new one.
+// until every host and the arbitrator have the new one. It first revokes the token of tnode invite.
 func (h *Host) ChangeSecret(ctx context.Context) error {
+	// A holder of the old secret may have stored a token of its own, which would obtain the new secret.
+	// This is a separate command, because the replicas of release 0.6.0 must apply ChangeSecret in the same way.
+	if err := h.Exec(ctx, command.SetSetting{Name: conf.Invitation}); err != nil {
+		return fmt.Errorf("revoke the token of tnode invite: %w", err)
+	}
+
 	var secret peer.Secret
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
 	return h.Exec(ctx, command.ChangeSecret{Secret: secret})
