@@ -165,6 +165,7 @@ func (g *group) forgottenCampaign(h *host) {
 
 // witnessHasLatestTerm lets the hosts elect their leaders while the arbitrator is away, after their disks have forgotten some terms.
 // Within three pulses of its return, each leader must report its record as tainted, or have had it replaced.
+// A replacement is idle like any other record, so it must have a position one pulse later.
 func witnessHasLatestTerm(cl *cluster) {
 	cl.setUpAnyLayout()
 	for _, h := range cl.hosts {
@@ -179,17 +180,31 @@ func witnessHasLatestTerm(cl *cluster) {
 	cl.heal(a)
 	cl.wantService(5 * sec)
 	cl.load.interval = 50 * ms
+
+	// Each leader counts its own pulses, so the leaders first move to one host (R44).
+	cl.run(10 * sec)
 	a.start()
-	acked := map[*group]id.Index{}
+	acked, original := map[*group]id.Index{}, map[*group]id.Replica{}
 	for _, g := range cl.groups {
 		acked[g] = g.acked
+		original[g] = g.witnessID()
 	}
-	cl.run(3 * cl.conf.PulseInterval)
-	for _, g := range cl.groups {
+
+	check := func(g *group) {
 		isReported := cl.master == nil && g.leader().status(g.id).Refusal == peer.Tainted // no planner replaces it
 		if !isReported && a.last(g.id, g.witnessID()).Index < acked[g] {
 			cl.fail("R59", "group %d: the arbitrator records no positions, and nothing reports that", g.id)
 		}
+	}
+	cl.run(3 * cl.conf.PulseInterval)
+	for _, g := range cl.groups {
+		if g.witnessID() == original[g] {
+			check(g)
+		}
+	}
+	cl.run(cl.conf.PulseInterval)
+	for _, g := range cl.groups {
+		check(g)
 	}
 	cl.wantFailover()
 }
