@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"maps"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -71,8 +72,9 @@ func (n *Node) onAdmitted(view *meta.View, by peer.Remote) {
 // One arbitrator's admission cannot speak for another: a spare that was reverted with the hosts has forgotten as much as they have.
 // But a directory that the cluster adopts after an admission gets no say, or a hostile arbitrator could judge again by renewing itself.
 type admissions struct {
-	mu      sync.Mutex
-	awaited map[id.UUID]bool // the cluster's arbitrators at the first admission, except those that have admitted; nil until then
+	mu sync.Mutex
+	// awaited maps the cluster's arbitrators at the first admission to their end points, and is nil until then. It only shrinks.
+	awaited map[id.UUID]string
 }
 
 // add records that an arbitrator has accepted this process. view is the host's current one.
@@ -81,19 +83,25 @@ func (a *admissions) add(view *meta.View, arbitrator id.UUID) {
 	defer a.mu.Unlock()
 
 	if a.awaited == nil {
-		a.awaited = map[id.UUID]bool{view.Arbitrator.UUID: true, view.Spare.UUID: true}
+		a.awaited = map[id.UUID]string{view.Spare.UUID: view.Spare.EndPoint, view.Arbitrator.UUID: view.Arbitrator.EndPoint}
 		for _, former := range view.Former {
-			a.awaited[former.UUID] = true
+			a.awaited[former.UUID] = former.EndPoint
 		}
 	}
-	delete(a.awaited, arbitrator)
+
+	// A machine also speaks for its earlier directories. Otherwise it could look healthy with one, and save the verdict of another.
+	maps.DeleteFunc(a.awaited, func(directory id.UUID, endPoint string) bool {
+		return directory == arbitrator || view.ArbitratorAt(endPoint) == arbitrator
+	})
 }
 
 // awaits reports whether this process is still starting, as far as that arbitrator is concerned.
 func (a *admissions) awaits(arbitrator id.UUID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.awaited == nil || a.awaited[arbitrator]
+
+	_, isAwaited := a.awaited[arbitrator]
+	return a.awaited == nil || isAwaited
 }
 
 // refutes reports whether this host knows that an arbitrator's rejection is false. That keeps an arbitrator

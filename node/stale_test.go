@@ -21,9 +21,9 @@ func TestStaleRejectionSources(t *testing.T) {
 	spare := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{12}}
 	renewed := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{13}}
 	view := &meta.View{
-		Arbitrator: meta.Arbitrator{UUID: arbitrator.UUID},
-		Spare:      meta.Spare{UUID: spare.UUID},
-		Former:     []meta.Arbitrator{{UUID: outgoing.UUID}, {UUID: replaced.UUID}},
+		Arbitrator: meta.Arbitrator{EndPoint: "w:6042", UUID: arbitrator.UUID},
+		Spare:      meta.Spare{EndPoint: "s:6042", UUID: spare.UUID},
+		Former:     []meta.Arbitrator{{EndPoint: "old:6042", UUID: outgoing.UUID}, {EndPoint: "w:6042", UUID: replaced.UUID}},
 		Groups: []meta.Group{{Members: []meta.Member{
 			{Witness: true, UUID: outgoing.UUID},
 			{Witness: true, UUID: replaced.UUID, Leaving: true},
@@ -91,5 +91,32 @@ func TestTrustDirectory(t *testing.T) {
 		if err := rec.Close(); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// A hostile spare is silent while the host starts, and admits it from a new directory, so that the status shows no fault.
+// The cluster later adopts the first directory again, which must not have kept its verdict.
+func TestArbitratorJudgesOncePerAddress(t *testing.T) {
+	arbitrator := meta.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
+	silent := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{10}}
+	renewed := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{11}}
+	withSpare := func(spare peer.Remote) *meta.View {
+		return &meta.View{Arbitrator: arbitrator, Spare: meta.Spare{EndPoint: "s:6042", UUID: spare.UUID}}
+	}
+
+	rec, err := record.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
+	n.onAdmitted(withSpare(silent), peer.Remote{Role: peer.Arbitrator, UUID: arbitrator.UUID})
+	n.onAdmitted(withSpare(renewed), renewed)
+
+	n.onRejected(withSpare(silent), silent, peer.Outdated, "a reason")
+	if len(n.rejections) > 0 {
+		t.Error("the spare stops a host that it has admitted from another directory")
+	}
+	if err := rec.Close(); err != nil {
+		t.Error(err)
 	}
 }
