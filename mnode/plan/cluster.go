@@ -48,7 +48,7 @@ func (p *planner) raiseLevel() {
 	}
 }
 
-// finishSecretChange completes a rotation once all dnodes and the arbitrator have the new secret.
+// finishSecretChange completes a rotation once all dnodes have the new secret, and the arbitrators have its public key.
 func (p *planner) finishSecretChange() {
 	c := &p.view.Cluster
 	if c.Former == (peer.Secret{}) { // no previous secret is valid, so no rotation is in progress
@@ -73,11 +73,11 @@ func (p *planner) finishSecretChange() {
 
 	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
 	if arb := p.view.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorHasSecret() {
-		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER SET arbitrator", arb.EndPoint)
+		wait("the arbitrator %s has not confirmed the change: start it, or replace it with ALTER CLUSTER SET arbitrator", arb.EndPoint)
 		return
 	}
 	if p.view.HasSpare() && !p.spareHasSecret() {
-		wait("the spare arbitrator %s has not received the new secret: start it, or remove it from the setting arbitrator",
+		wait("the spare arbitrator %s has not confirmed the change: start it, or remove it from the setting arbitrator",
 			p.view.Spare.EndPoint)
 		return
 	}
