@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
-	"maps"
+	"slices"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -70,11 +70,13 @@ func (n *Node) onAdmitted(view *meta.View, by peer.Remote) {
 // admissions records which arbitrators have yet to judge this process. The zero value is ready, and is safe for concurrent use.
 //
 // One arbitrator's admission cannot speak for another: a spare that was reverted with the hosts has forgotten as much as they have.
-// But a directory that the cluster adopts after an admission gets no say, or a hostile arbitrator could judge again by renewing itself.
+//
+// Invariant: after the first admission, only a directory that has been the arbitrator or the spare ever since can be awaited.
+// The status shows such a directory as offline. A hostile arbitrator therefore cannot look healthy with one directory,
+// and save the verdict of another for later.
 type admissions struct {
-	mu sync.Mutex
-	// awaited maps the cluster's arbitrators at the first admission to their end points, and is nil until then. It only shrinks.
-	awaited map[id.UUID]string
+	mu      sync.Mutex
+	awaited []id.UUID // nil until the first admission; after that it only shrinks
 }
 
 // add records that an arbitrator has accepted this process. view is the host's current one.
@@ -83,25 +85,34 @@ func (a *admissions) add(view *meta.View, arbitrator id.UUID) {
 	defer a.mu.Unlock()
 
 	if a.awaited == nil {
-		a.awaited = map[id.UUID]string{view.Spare.UUID: view.Spare.EndPoint, view.Arbitrator.UUID: view.Arbitrator.EndPoint}
-		for _, former := range view.Former {
-			a.awaited[former.UUID] = former.EndPoint
+		a.awaited = []id.UUID{view.Arbitrator.UUID, view.Spare.UUID}
+	}
+	a.awaited = slices.DeleteFunc(a.awaited, func(u id.UUID) bool { return u == arbitrator })
+}
+
+// follow stops awaiting each directory that the view no longer lists as the arbitrator or the spare, until ctx ends.
+func (a *admissions) follow(ctx context.Context, view func() *meta.View, watch func() <-chan struct{}) error {
+	for {
+		changed := watch()
+		v := view()
+
+		a.mu.Lock()
+		a.awaited = slices.DeleteFunc(a.awaited, func(u id.UUID) bool { return u != v.Arbitrator.UUID && u != v.Spare.UUID })
+		a.mu.Unlock()
+
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
 		}
 	}
-
-	// A machine also speaks for its earlier directories. Otherwise it could look healthy with one, and save the verdict of another.
-	maps.DeleteFunc(a.awaited, func(directory id.UUID, endPoint string) bool {
-		return directory == arbitrator || view.ArbitratorAt(endPoint) == arbitrator
-	})
 }
 
 // awaits reports whether this process is still starting, as far as that arbitrator is concerned.
 func (a *admissions) awaits(arbitrator id.UUID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-
-	_, isAwaited := a.awaited[arbitrator]
-	return a.awaited == nil || isAwaited
+	return a.awaited == nil || slices.Contains(a.awaited, arbitrator)
 }
 
 // refutes reports whether this host knows that an arbitrator's rejection is false. That keeps an arbitrator

@@ -1,14 +1,19 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 )
 
 // A rejection by a data host always stops a host. A rejection by an arbitrator does so only until that arbitrator has
@@ -21,9 +26,9 @@ func TestStaleRejectionSources(t *testing.T) {
 	spare := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{12}}
 	renewed := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{13}}
 	view := &meta.View{
-		Arbitrator: meta.Arbitrator{EndPoint: "w:6042", UUID: arbitrator.UUID},
-		Spare:      meta.Spare{EndPoint: "s:6042", UUID: spare.UUID},
-		Former:     []meta.Arbitrator{{EndPoint: "old:6042", UUID: outgoing.UUID}, {EndPoint: "w:6042", UUID: replaced.UUID}},
+		Arbitrator: meta.Arbitrator{UUID: arbitrator.UUID},
+		Spare:      meta.Spare{UUID: spare.UUID},
+		Former:     []meta.Arbitrator{{UUID: outgoing.UUID}, {UUID: replaced.UUID}},
 		Groups: []meta.Group{{Members: []meta.Member{
 			{Witness: true, UUID: outgoing.UUID},
 			{Witness: true, UUID: replaced.UUID, Leaving: true},
@@ -42,7 +47,8 @@ func TestStaleRejectionSources(t *testing.T) {
 		"the same, after a recovery":          {peers{host}, arbitrator, peer.Abandoned, true},
 		"the arbitrator later":                {peers{arbitrator}, arbitrator, peer.Outdated, false},
 		"the same, with the text of a clone":  {peers{arbitrator}, arbitrator, peer.Cloned, false},
-		"a former one that still votes":       {peers{arbitrator}, outgoing, peer.Outdated, true},
+		"a former one that still votes":       {peers{host}, outgoing, peer.Outdated, true},
+		"the same, after any admission":       {peers{arbitrator}, outgoing, peer.Outdated, false},
 		"a former one that has no vote left":  {peers{host}, replaced, peer.Outdated, false},
 		"its successor, after its admission":  {peers{replaced}, arbitrator, peer.Outdated, true},
 		"the arbitrator after the spare":      {peers{spare}, arbitrator, peer.Outdated, true},
@@ -94,29 +100,43 @@ func TestTrustDirectory(t *testing.T) {
 	}
 }
 
-// A hostile spare is silent while the host starts, and admits it from a new directory, so that the status shows no fault.
-// The cluster later adopts the first directory again, which must not have kept its verdict.
-func TestArbitratorJudgesOncePerAddress(t *testing.T) {
-	arbitrator := meta.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
-	silent := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{10}}
-	renewed := peer.Remote{Role: peer.Arbitrator, UUID: id.UUID{11}}
-	withSpare := func(spare peer.Remote) *meta.View {
-		return &meta.View{Arbitrator: arbitrator, Spare: meta.Spare{EndPoint: "s:6042", UUID: spare.UUID}}
+// A directory loses its verdict when the cluster stops listing it, even if the cluster adopts it again.
+// Otherwise a hostile arbitrator could look healthy with one directory, and stop the hosts later with another.
+func TestUnlistedArbitratorLosesItsVerdict(t *testing.T) {
+	admitting, silent, other := id.UUID{1}, id.UUID{2}, id.UUID{3}
+	listing := func(arbitrator, spare id.UUID) *meta.View {
+		return &meta.View{Arbitrator: meta.Arbitrator{UUID: arbitrator}, Spare: meta.Spare{UUID: spare}}
 	}
 
-	rec, err := record.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := &Node{record: rec, rejections: make(chan staleRejection, 1), log: slog.New(slog.DiscardHandler)}
-	n.onAdmitted(withSpare(silent), peer.Remote{Role: peer.Arbitrator, UUID: arbitrator.UUID})
-	n.onAdmitted(withSpare(renewed), renewed)
+	for name, c := range map[string]struct {
+		atStart, later *meta.View
+		awaited        bool
+	}{
+		"a spare shows a new directory":          {listing(admitting, silent), listing(admitting, other), false},
+		"a spare is removed":                     {listing(admitting, silent), listing(admitting, id.UUID{}), false},
+		"a displaced directory is adopted again": {listing(silent, id.UUID{}), listing(admitting, id.UUID{}), false},
+		"the spare takes over":                   {listing(silent, admitting), listing(admitting, silent), true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var a admissions
+			var view atomic.Pointer[meta.View]
+			view.Store(c.atStart)
+			changed := make(chan struct{})
+			stop := loop.Go(t.Context(), func(ctx context.Context) {
+				expect.Equal(t, a.follow(ctx, view.Load, func() <-chan struct{} { return changed }), nil)
+			})
+			defer stop()
+			synctest.Wait()
+			expect.Equal(t, a.awaits(other), true, name, "before the first admission")
 
-	n.onRejected(withSpare(silent), silent, peer.Outdated, "a reason")
-	if len(n.rejections) > 0 {
-		t.Error("the spare stops a host that it has admitted from another directory")
-	}
-	if err := rec.Close(); err != nil {
-		t.Error(err)
+			a.add(c.atStart, admitting)
+			for _, next := range []*meta.View{c.later, c.atStart} {
+				view.Store(next)
+				changed <- struct{}{}
+				synctest.Wait()
+			}
+			expect.Equal(t, a.awaits(silent), c.awaited, name)
+			expect.Equal(t, a.awaits(other), false, name, "after the first admission")
+		})
 	}
 }
