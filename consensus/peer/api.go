@@ -135,7 +135,7 @@ type Link struct {
 	Remote   Remote
 	State    LinkState
 	Classes  [3]bool // connected: Beats, Bulk, calls
-	Silent   bool    // Beats is connected, but received nothing in the last keep-alive interval
+	Silent   bool    // Beats is not connected, or received nothing in the last keep-alive interval
 	Secret   uint32  // version of the secret that both sides proved on Beats
 	Version  string  // Config.Version of a connected host, as one printable line; set only on an arbitrator
 	Dialled  string  // the element of Peer.Addrs at which the last connection was made, if any

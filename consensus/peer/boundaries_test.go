@@ -182,3 +182,26 @@ func TestRefusalAfterSilence(t *testing.T) {
 		wantEvents(t, a, "2 refused")
 	})
 }
+
+// The link's goroutine reports a lost Beats connection only after the dial in progress, which a frozen peer
+// never answers. The status would call that peer ready again if the link stopped being silent meanwhile.
+func TestLinkStaysSilentDuringDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		a, b := linked(t, n)
+		time.Sleep(time.Second)
+		n.setCut(a.addr, true)
+		n.setCut(b.addr, true)
+
+		for _, class := range []Class{Bulk, Beats} {
+			a.Net.mu.Lock()
+			c := a.Net.mu.links[linkKey{testCluster, b.uuid}].conns[class]
+			a.Net.mu.Unlock()
+			c.fail(errSilent)
+			synctest.Wait()
+		}
+
+		link := a.Links()[0]
+		expect.Equal(t, []any{link.State, link.Silent}, []any{LinkUp, true})
+	})
+}

@@ -91,6 +91,7 @@ func (l *link) statusLocked() Link {
 		Sent:     l.sent,
 		Received: l.received,
 		Alerting: l.alerting,
+		Silent:   true, // State stays LinkUp without Beats until a dial in progress has ended
 	}
 	if l.dialErr != nil {
 		s.Err = l.dialErr.Error()

@@ -82,7 +82,7 @@ func (h *Host) silentPartner() id.UUID {
 	other, _ := view.Dnode(pair[1-own])
 
 	// The state of a link would not do: it can stay LinkUp while a lost connection is dialled again.
-	isHeard := func(l peer.Link) bool { return l.Remote.UUID == other.UUID && l.Classes[peer.Beats] && !l.Silent }
+	isHeard := func(l peer.Link) bool { return l.Remote.UUID == other.UUID && !l.Silent }
 	if slices.ContainsFunc(h.net.Links(), isHeard) {
 		return id.UUID{}
 	}
