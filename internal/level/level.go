@@ -19,17 +19,19 @@ type Level uint8
 //
 //	if view.Level.Has(level.X) { ...
 const (
-	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
-	Third  Level = 3 // everything in release 0.3.0
-	Fourth Level = 4 // everything that release 0.4.0 adds
-	Fifth  Level = 5 // everything that release 0.5.0 adds
-	Sixth  Level = 6 // everything that release 0.6.0 adds
+	None    Level = 0 // no requirement; also the level of a cluster before its bootstrap
+	Third   Level = 3 // everything in release 0.3.0
+	Fourth  Level = 4 // everything that release 0.4.0 adds
+	Fifth   Level = 5 // everything that release 0.5.0 adds
+	Sixth   Level = 6 // everything that releases 0.6.0 and 0.7.0 add
+	Seventh Level = 7 // everything that release 0.8.0 adds
 )
 
 // Newest is the highest level that this program supports.
-const Newest = Sixth
+const Newest = Seventh
 
 // OldestPeer is the level of the oldest program that this one connects to: the previous release.
+// An earlier release with the same level cannot be told from it, and is therefore not refused.
 const OldestPeer = Sixth
 
 // OldestData is the level of the oldest data directory or backup that this program reads.

@@ -34,7 +34,9 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 	}
 }
 
-var levelNames = map[level.Level]string{level.Third: "third", level.Fourth: "fourth", level.Fifth: "fifth", level.Sixth: "sixth"}
+var levelNames = map[level.Level]string{
+	level.Third: "third", level.Fourth: "fourth", level.Fifth: "fifth", level.Sixth: "sixth", level.Seventh: "seventh",
+}
 
 func listFile(levelName string) string { return "testdata/" + levelName + "-level" }
 
