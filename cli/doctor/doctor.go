@@ -111,8 +111,8 @@ type Host struct {
 	Status func(context.Context) (*client.Status, error)
 	// SiteLinks measures the connections to other sites. It is called only if Status has several sites.
 	SiteLinks func(context.Context) ([]client.SiteLink, error)
-	// AlarmRules returns the result of SHOW ALARM RULES. It is called only if the cluster is fully available.
-	AlarmRules func(context.Context) (*client.Rows, error)
+	// Query runs a statement. It is called only if the cluster is fully available.
+	Query func(ctx context.Context, statement string) (*client.Rows, error)
 }
 
 // Examine runs all checks of a data host.
@@ -125,7 +125,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else if s, err := h.Status(ctx); err != nil {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
-		service = slices.Concat(clusterFindings(s), h.checkAlarmRules(ctx, s), checklistFindings(s.Checklist))
+		service = slices.Concat(clusterFindings(s), h.checkAlarmRules(ctx, s), h.checkCollectors(ctx, s), checklistFindings(s.Checklist))
 		if len(s.Sites) > 1 {
 			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)
 		}
@@ -181,7 +181,7 @@ func (h Host) checkAlarmRules(ctx context.Context, s *client.Status) (list []Fin
 	if s.Service != "full" { // the statement would wait for a master
 		return nil
 	}
-	rules, err := h.AlarmRules(ctx)
+	rules, err := h.Query(ctx, "SHOW ALARM RULES")
 	if err != nil {
 		return []Finding{warning("values", "run SHOW ALARM RULES", "cannot list the alarms on values: %v", err)}
 	}

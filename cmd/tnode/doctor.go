@@ -59,10 +59,10 @@ func doctorCommand() *cli.Command {
 			view, _ := record.LoadView(config.DataDir) // empty after an error, which the host logs
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, StoredEnrolKey: view.EnrolKey(peer.Secret{}), PID: pid,
-				Unit:       serviceUnit(c.String("config")),
-				Status:     func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
-				SiteLinks:  func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
-				AlarmRules: func(ctx context.Context) (*client.Rows, error) { return local.Query(ctx, "SHOW ALARM RULES") },
+				Unit:      serviceUnit(c.String("config")),
+				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
+				SiteLinks: func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
+				Query:     func(ctx context.Context, statement string) (*client.Rows, error) { return local.Query(ctx, statement) },
 			}.Examine(c.Context)
 
 			if identityErr != nil && !errors.Is(identityErr, fs.ErrNotExist) {

@@ -109,6 +109,8 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 		s.table.Discarded(key, 1, "whole batch: "+err.Error())
 	case missing: // the sender keeps the batch, but only an operator can end its retries
 		s.table.Refused(key, err.Error())
+	case errors.Is(err, errTransfer):
+		s.table.Deferred(key, err.Error()+"; if that repeats, a batch is too long for the link: see tnode help data/collectors#rate")
 	case status >= http.StatusInternalServerError:
 		s.table.Deferred(key, err.Error())
 	case status == http.StatusNotFound: // Telegraf creates the database and retries
@@ -118,6 +120,12 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	}
 	return err
 }
+
+// Paced calls senders.Table.Paced.
+func (s *Senders) Paced(k senders.Key, rows, ceiling int64) { s.table.Paced(k, rows, ceiling) }
+
+// BufferFull calls senders.Table.BufferFull.
+func (s *Senders) BufferFull(k senders.Key, dropped int64) { s.table.BufferFull(k, dropped) }
 
 // recordHandshake records a failed TLS handshake in the list of senders. The connection is already
 // closed, so a client cannot learn through plain HTTP whether a password is correct.

@@ -44,6 +44,7 @@ func Register(server *api.Server, senders *api.Senders, writer *schemaless.Write
 	for _, prefix := range []string{"", "/influxdb/v1"} {
 		server.Handle(prefix+"/write", http.HandlerFunc(h.writeV1))
 		server.Handle(prefix+"/api/v2/write", http.HandlerFunc(h.writeV2))
+		server.Handle(prefix+"/buffer/write", http.HandlerFunc(h.reportBuffer))
 		server.Handle(prefix+"/query", http.HandlerFunc(h.query))
 		server.Handle(prefix+"/ping", http.HandlerFunc(ping))
 		server.Handle(prefix+"/health", http.HandlerFunc(health))
@@ -117,7 +118,7 @@ func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	})
-	respond(w, r, nil, api.ApplyPreference(w, r, err))
+	respond(w, r, nil, keepBatch(r, api.ApplyPreference(w, r, err)))
 }
 
 func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
@@ -136,7 +137,10 @@ func (h *handler) write(r *http.Request, s access.Session, policy string, body [
 	if policy != "" && policy != cmp.Or(h.writer.DefaultPolicy(s.Database), influxql.DefaultPolicy) {
 		return h.rejectPolicy(r.Context(), s, policy, body)
 	}
-	_, err := WriteLines(r.Context(), h.writer, s, body, r.URL.Query().Get("precision"))
+	rows, err := WriteLines(r.Context(), h.writer, s, body, r.URL.Query().Get("precision"))
+	if ceiling := ceilingOf(r); ceiling > 0 {
+		h.senders.Paced(s.Sender(s.Database), rows, ceiling)
+	}
 	return err
 }
 

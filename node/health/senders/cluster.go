@@ -35,6 +35,7 @@ type Sender struct {
 	Key
 	WriteAge      time.Duration
 	RowsPerSecond float64
+	CeilingUsed   float64 `json:",omitzero"` // the share of its ceiling that it has used in the last minute; see Table.Paced
 	Rejected      int64
 	FailureAge    time.Duration
 	Reason        string // of the last failure
@@ -139,8 +140,18 @@ func (t *Table) Arrivals() map[string]status.Arrival { return t.arrivals(true) }
 // ServeTotals implements MethodTotals.
 func (t *Table) ServeTotals(context.Context, rpc.None) (map[string]status.Arrival, error) {
 	active := t.arrivals(false)
-	maps.DeleteFunc(active, func(_ string, a status.Arrival) bool { return min(a.WriteAge, a.DiscardAge) == status.Never })
+	maps.DeleteFunc(active, func(_ string, a status.Arrival) bool { return !hasEvents(a) })
 	return active, nil
+}
+
+// hasEvents reports whether another host could learn anything from a.
+func hasEvents(a status.Arrival) bool {
+	for _, account := range a.Accounts {
+		if account.FullBuffer != nil {
+			return true
+		}
+	}
+	return min(a.WriteAge, a.DiscardAge) != status.Never
 }
 
 func (t *Table) arrivals(withRemoteRate bool) map[string]status.Arrival {
@@ -185,6 +196,7 @@ func (t *Table) List(ctx context.Context, account string) []Sender {
 func (s *Sender) add(other Sender) {
 	s.WriteAge = min(s.WriteAge, other.WriteAge)
 	s.RowsPerSecond += other.RowsPerSecond
+	s.CeilingUsed += other.CeilingUsed
 	s.Rejected += other.Rejected
 	if other.FailureAge < s.FailureAge {
 		s.FailureAge, s.Reason = other.FailureAge, other.Reason
@@ -206,6 +218,7 @@ func (t *Table) localList(account string) (visible []Sender) {
 			visible = append(visible, Sender{
 				Key: k, WriteAge: ageOf(e.stored.last, now), RowsPerSecond: e.stored.perSecond(now),
 				Rejected: e.rejected, FailureAge: ageOf(e.failed, now), Reason: e.reason,
+				CeilingUsed: e.paced.perSecond(now) / float64(time.Second.Microseconds()),
 			})
 		}
 	}

@@ -83,6 +83,7 @@ type entry struct {
 	element  *list.Element
 	seen     time.Time
 	stored   meter
+	paced    meter // the microseconds that the stored rows would have taken at the sender's ceiling
 	rejected int64
 	failed   time.Time
 	reason   string
@@ -128,6 +129,30 @@ func (t *Table) Stored(k Key, rows int64) {
 	if a.addAddress(e.key.Address, now) {
 		t.saveSoon.Wake()
 	}
+}
+
+// Paced records that rows, which were also passed to Stored, came from a sender with a ceiling: the
+// rows a second that it can write while a host is dead. The ceiling must be positive.
+func (t *Table) Paced(k Key, rows, ceiling int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e := t.mu.senders[k]; e != nil {
+		e.paced.add(time.Now(), rows*time.Second.Microseconds()/ceiling)
+	}
+}
+
+// BufferFull records a collector's report that its buffer is nearly full, and that it has dropped
+// so many metrics since it started. It ignores a database that the account cannot see.
+func (t *Table) BufferFull(k Key, dropped int64) {
+	if t.visibleDatabase(k) == "" {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	a := t.totalsLocked(k.Database, now).account(k.Account)
+	a.dropped = dropped
+	t.recordEvent(&a.bufferFull, now)
 }
 
 // Discarded records samples that are not stored, and that the sender will not send again.

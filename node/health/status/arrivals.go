@@ -39,6 +39,13 @@ type AccountArrival struct {
 	Reason               string                   `json:",omitempty"` // of the last discarded sample
 	Expected             time.Duration            `json:",omitzero"`  // how long its grant has made it subject to MAX_SILENCE
 	Addresses            map[string]time.Duration `json:",omitempty"` // the age of the last write from each
+	FullBuffer           *FullBuffer              `json:",omitempty"` // the last report, if any
+}
+
+// A FullBuffer is a collector's report that its buffer is nearly full.
+type FullBuffer struct {
+	Age     time.Duration
+	Dropped int64 // the metrics that the collector has dropped since it started
 }
 
 // unknownDatabase is the alarm object for the empty name in Overview.Arrivals.
@@ -67,6 +74,28 @@ func (o Overview) discarding() map[string]string {
 	}
 	check("", unknownDatabase)
 	return reasons
+}
+
+// fullBuffers maps the alarm objects of the collectors that have reported a full buffer recently to that report.
+func (o Overview) fullBuffers() map[string]FullBuffer {
+	reports := map[string]FullBuffer{}
+	for _, db := range o.View.Databases {
+		for name, account := range o.Arrivals[db.Name].Accounts {
+			if report := account.FullBuffer; report != nil && report.Age < ArrivalWindow {
+				reports[meta.SenderObject("database "+db.Name, name)] = *report
+			}
+		}
+	}
+	return reports
+}
+
+// describe returns the description of the alarm for b.
+func (b FullBuffer) describe() string {
+	text := "the collector's buffer was nearly full in the last " + printable.Duration(ArrivalWindow)
+	if b.Dropped == 0 {
+		return text + "; when it is full, the collector drops its oldest metrics"
+	}
+	return fmt.Sprintf("%s; since it started, the collector has dropped at least %d metrics", text, b.Dropped)
 }
 
 // silent returns the alarm objects that have exceeded a MAX_SILENCE: the collectors of a database, or else
@@ -106,7 +135,7 @@ func (o Overview) sourcesIn(states ...string) (objects []string) {
 	return objects
 }
 
-// findArrivals checks for discarded samples, and for silent databases and sources. meta.Masker hides
+// findArrivals checks for discarded samples, full buffers, and silent databases and sources. meta.Masker hides
 // the account and the reason from other accounts.
 func (o Overview) findArrivals(add addFinding) {
 	reasons := o.discarding()
@@ -115,6 +144,12 @@ func (o Overview) findArrivals(add addFinding) {
 			"samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow)+reasons[object],
 			"correct the sender's last error, which administrators see under Senders in the console, or with SHOW SENDERS; "+
 				"the alarm clears "+printable.Duration(ArrivalWindow)+" after the last discarded sample")
+	}
+	buffers := o.fullBuffers()
+	for _, object := range slices.Sorted(maps.Keys(buffers)) {
+		add(alarm.CollectorBufferFull, object, buffers[object].describe(),
+			"do not restart the collector, which would lose its buffer; after an outage it catches up by itself; "+
+				"otherwise correct its last error in SHOW SENDERS, or see tnode help data/collectors#rate")
 	}
 	for _, object := range o.sourcesIn(client.SourceSilent) {
 		add(alarm.NoData, object, "the cluster that replicates it here has stopped making contact for one or all of its vgroups",
@@ -134,6 +169,10 @@ func (o Overview) arriving() client.Answer {
 	if objects := slices.Sorted(maps.Keys(o.discarding())); len(objects) > 0 {
 		return warning("samples_discarded", "Samples are discarded",
 			"samples for "+printable.List(objects, maxNames)+" were not stored; see the senders")
+	}
+	if objects := slices.Sorted(maps.Keys(o.fullBuffers())); len(objects) > 0 {
+		return warning("buffer_full", "A collector fell behind",
+			"the buffer of the collector for "+printable.List(objects, maxNames)+" was nearly full; see the alarm")
 	}
 	if objects := o.sourcesIn(client.SourceSilent, client.SourceRefused); len(objects) > 0 {
 		return warning("source_silent", "Data is missing",

@@ -10,6 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
+func withFullBuffer(age time.Duration) Arrival {
+	return Arrival{DiscardAge: Never, Accounts: map[string]AccountArrival{"line2": {FullBuffer: &FullBuffer{Age: age}}}}
+}
+
 func TestArriving(t *testing.T) {
 	for _, c := range []struct {
 		Arrival
@@ -20,6 +24,8 @@ func TestArriving(t *testing.T) {
 		{Arrival{DiscardAge: time.Minute}, 0, "samples_discarded", alarm.SamplesDiscarded},
 		{Arrival{DiscardAge: Never, WriteAge: time.Hour, Outdated: true}, time.Minute, "idle", ""},
 		{Arrival{DiscardAge: ArrivalWindow}, 0, "", ""},
+		{withFullBuffer(ArrivalWindow - 1), 0, "buffer_full", alarm.CollectorBufferFull},
+		{withFullBuffer(ArrivalWindow), 0, "", ""},
 		{Arrival{DiscardAge: Never, WriteAge: time.Hour}, 0, "idle", ""},
 		{Arrival{DiscardAge: Never, WriteAge: time.Hour}, time.Minute, "silent", alarm.NoData},
 		{Arrival{DiscardAge: Never, WriteAge: time.Minute + time.Second}, time.Minute, "", ""},

@@ -22,7 +22,7 @@ import (
 const (
 	A, B, Arbitrator = "a", "b", "w"
 	C, D             = "c", "d" // with Options.Spares
-	clientName       = "u"
+	Clients          = "u"      // the machine of the test itself
 	bridgeName       = "br"
 )
 
