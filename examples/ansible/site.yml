@@ -97,11 +97,9 @@
 
     - no_log: true
       block:
-        # If the file was lost, nothing has the password of the account. Otherwise the refusal means that all is done.
+        # This never sets a new password: a running Telegraf, here or elsewhere, may have the old one without this file.
         - name: Add the collector
-          command: >-
-            tnode collector add {{ account }} --database plant --for telegraf
-            {{ '' if old.stat.size | default(0) > 0 else '--new-password' }}
+          command: tnode collector add {{ account }} --database plant --for telegraf
           delegate_to: "{{ groups.data[0] }}"
           register: added
           changed_when: added.rc == 0
@@ -117,6 +115,13 @@
           command: systemctl restart telegraf
           when: added is changed
       rescue: *show_error
+
+    - name: Report a lost file
+      fail:
+        msg: >-
+          The account {{ account }} exists, but {{ file }} is missing or empty. Give this machine another account in the inventory,
+          and run the playbook again. Then, if SHOW SENDERS has no recent write of {{ account }}, run DROP USER {{ account }}.
+      when: added is not changed and old.stat.size | default(0) == 0
 
 - name: Set up accounts, backups and an alarm
   hosts: data[0]

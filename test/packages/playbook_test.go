@@ -55,9 +55,15 @@ func TestPlaybook(t *testing.T) {
 	b.sh(w, "systemctl kill --signal=CONT telegraf")
 	b.awaitNewRows(rig.A)
 
-	// A lost file is replaced.
-	b.sh(w, "truncate -s 0 "+collectorFile+"; systemctl stop telegraf")
+	// A Telegraf whose file is lost keeps its login, until the inventory names another account.
+	b.sh(w, "truncate -s 0 "+collectorFile)
+	if out, err := b.runPlaybook(); err == nil || !strings.Contains(out, "another account") {
+		t.Errorf("without the collector's file: %v, want the remedy:\n%s", err, out)
+	}
+	b.awaitNewRows(rig.B)
+	b.sh(w, "sed -i s/line2/line2b/ inventory.yml")
 	b.mustRunPlaybook()
+	must(t, clients, "DROP USER line2")
 	b.awaitNewRows(rig.B)
 
 	// What a repair has switched off stays off.
@@ -71,7 +77,7 @@ func TestPlaybook(t *testing.T) {
 
 	// A failure of the command leaves the file alone.
 	file := b.sh(w, "cat "+collectorFile)
-	must(t, clients, "GRANT READ ON plant.* TO line2")
+	must(t, clients, "GRANT READ ON plant.* TO line2b")
 	if out, err := b.runPlaybook(); err == nil || !strings.Contains(out, "choose another name") || b.sh(w, "cat "+collectorFile) != file {
 		t.Errorf("after a failure of tnode collector add: %v, want its error and the same file:\n%s", err, out)
 	}
