@@ -83,10 +83,10 @@ stress: ## repeat a test while two busy loops load each core: PKG= RUN= COUNT=20
 	$(GOTEST) -timeout 0 -failfast -count $(or $(COUNT),20) -run '$(value RUN)' $(PKG)
 
 # The dot hides the installed files from the go command and from test/lint.
-clients life install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
+clients life bench install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
 clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, Chromium, InfluxDB 1, rclone, mosquitto or micromamba)
-	$(GOTEST) -count=1 -timeout 30m -parallel 4 -skip TestSiteLife ./test/clients
+	$(GOTEST) -count=1 -timeout 45m -parallel 4 -skip TestSiteLife ./test/clients
 
 install-clients:
 	test/clients/install
@@ -269,7 +269,7 @@ test-packages: ## install, crash, upgrade and remove the packages on three machi
 
 MEASURE = $(GOTEST) -count=1 -v -timeout 1h
 
-bench: build ## the figures of docs/benchmarks, within 45 minutes; it needs an idle machine (root)
+bench: build install-clients ## the figures of docs/benchmarks, within an hour; it needs an idle machine (root)
 	$(GO) build -o bin/bench/ ./test/bench/...
 	bin/bench/faults -rounds 3 -window 2s
 	$(MEASURE) ./test/bench/faults -gateways 400 -rounds 1
@@ -280,6 +280,7 @@ bench: build ## the figures of docs/benchmarks, within 45 minutes; it needs an i
 	$(MEASURE) ./test/bench/age -days 30,3650
 	$(MEASURE) ./test/bench/age -days 1 -sensors 2000 -period 10s
 	bin/bench/fleet
+	$(MEASURE) ./test/clients -run TestCeilings -ceilings -parallel 1
 	bin/bench/plant -for 2m -sensors 100000 -backfill
 	$(MAKE) -j --output-sync bench-churn bench-alarms bench-plant bench-arbitrator
 

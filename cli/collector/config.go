@@ -1,6 +1,7 @@
 package collector
 
 import (
+	"cmp"
 	"embed"
 	"strconv"
 	"strings"
@@ -29,14 +30,35 @@ type config struct {
 	ClientID string // identifies the session at the MQTT broker
 }
 
-func (cfg config) render() (string, error) {
-	funcs := template.FuncMap{"quote": strconv.Quote, "list": tomlList, "restartAdvice": restartAdvice}
+// Outputs returns the outputs of a new file for Telegraf.
+func (cfg config) Outputs() outputs {
+	o := newOutputs(cfg.Account, cfg.Password, cfg.Database, cfg.URLs)
+	o.Rate, o.CA = cmp.Or(cfg.Rate, DefaultRate), cfg.CA
+	if cfg.CAFile != "" {
+		o.Connection = "\n  tls_ca = " + strconv.Quote(cfg.CAFile)
+	}
+	if cfg.Program == "mqtt" {
+		o.Selection = "\n  namepass = " + tomlList([]string{cfg.MQTT.Measurement}) +
+			" # the metrics of other inputs would hide a silent broker from the alarm NO_DATA"
+	}
+	return o
+}
+
+func (cfg config) render() (string, error) { return render(cfg.Program, cfg) }
+
+// render executes the template with the given name.
+func render(name string, data any) (string, error) {
+	funcs := template.FuncMap{
+		"quote": strconv.Quote, "list": tomlList, "restartAdvice": restartAdvice,
+		"narrow": func() string { return narrowFilter },
+		"report": func() string { return reportName },
+	}
 	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")
 	if err != nil {
 		return "", err
 	}
 	var text strings.Builder
-	err = parsed.ExecuteTemplate(&text, cfg.Program, cfg)
+	err = parsed.ExecuteTemplate(&text, name, data)
 	return text.String(), err
 }
 

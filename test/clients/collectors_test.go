@@ -53,14 +53,15 @@ func (p pair) collectorConfig(database string, flags ...string) string {
 	host := -1
 	return regexp.MustCompile(`https?://[^/"]+`).ReplaceAllStringFunc(string(config), func(string) string {
 		host++
-		return p.url(p.Hosts[host].HTTP)
+		return p.url(p.Hosts[host%len(p.Hosts)].HTTP)
 	})
 }
 
-// withOutput1 changes the output in a configuration of Telegraf to the API of InfluxDB 1, as root.
+// withOutput1 replaces the outputs in a configuration of Telegraf with a plain one for InfluxDB 1, as root.
 func (p pair) withOutput1(config, database string) string {
-	output := fmt.Sprintf("[[outputs.influxdb]]\nusername = 'root'\npassword = %q\ndatabase = %q\n", p.password, database)
-	return regexp.MustCompile(`\[\[outputs.influxdb_v2]]\n.*token.*\n.*bucket.*\n`).ReplaceAllLiteralString(config, output)
+	inputs, _, _ := strings.Cut(config, "[[outputs.")
+	return inputs + fmt.Sprintf("[[outputs.influxdb]]\nurls = [%q, %q]\ntimeout = '2s'\ntls_ca = %q\nusername = 'root'\npassword = %q\ndatabase = %q\n",
+		p.url(p.Hosts[0].HTTP), p.url(p.Hosts[1].HTTP), p.ca, p.password, database)
 }
 
 // pumpFlags returns the flags of tnode collector add for the messages of feedReadings.
@@ -168,7 +169,7 @@ func TestMQTTLosesNothing(t *testing.T) {
 	stop := feedReadings(t, s.publisher(broker))
 	s.awaitProgress("at the start", progress)
 
-	// Each kind alone would fill the broker's window of 1,000 messages if it were not acknowledged.
+	// Each kind alone would fill the broker's window of 5,000 messages if it were not acknowledged.
 	now := time.Now().UnixMilli()
 	for _, bad := range []string{
 		`{"time": 5000, "pump": 9, "flow": 1.5}`,
@@ -176,7 +177,7 @@ func TestMQTTLosesNothing(t *testing.T) {
 		fmt.Sprintf(`{"time": %d, "pump": 9, "flow\\": "a"}`, now),
 		`{"time": `,
 	} {
-		s.publish(broker, strings.Repeat(bad+"\n", 1100))
+		s.publish(broker, strings.Repeat(bad+"\n", 5100))
 	}
 	s.awaitProgress("beside a bad device", progress)
 	s.awaitText("SHOW ALARMS", "SAMPLES_DISCARDED")
@@ -202,7 +203,7 @@ func TestMQTTBareValues(t *testing.T) {
 	p := installPair(t)
 	broker := p.startBroker()
 	p.telegraf(tempConfig(t, p.collectorConfig("plant", "--for", "mqtt", "--format", "value", "--broker", "mqtt://"+broker.HTTP))).Start()
-	p.publish(broker, strings.Repeat(" \n", 1100)+"12\nON\n -1.5e3 \nnot running\n.5\nNaN\n3 bar\n")
+	p.publish(broker, strings.Repeat(" \n", 5100)+"12\nON\n -1.5e3 \nnot running\n.5\nNaN\n3 bar\n")
 	p.awaitText("SELECT `value` FROM plant.mqtt WHERE topic = 'plant/pumps' AND `value` IS NOT NULL ORDER BY _ts", "[[12] [-1500] [0.5]]")
 	p.awaitText("SELECT text FROM plant.mqtt WHERE text IS NOT NULL ORDER BY _ts", "[[ON] [not running] [NaN] [3 bar]]")
 }

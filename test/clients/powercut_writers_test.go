@@ -33,7 +33,7 @@ var powerCutClients = []struct {
 	{"`tnode sql`, at its prompt", "prompt", pair.promptWriter},
 	{"`tnode sql -s`, in a loop", "script", pair.scriptWriter},
 	{"Telegraf, `influxdb`", "telegraf1", func(p pair, db string) *writer { return p.telegrafWriter(db, "influxdb") }},
-	{"Telegraf, `influxdb_v2`", "telegraf2", func(p pair, db string) *writer { return p.telegrafWriter(db, "influxdb_v2") }},
+	{"Telegraf, the generated file", "telegraf2", func(p pair, db string) *writer { return p.telegrafWriter(db, "generated") }},
 	{"Telegraf, from MQTT", "mqtt", pair.mqttWriter},
 	{"Prometheus", "prometheus", pair.prometheusWriter},
 }

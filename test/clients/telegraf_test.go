@@ -58,7 +58,7 @@ func (p pair) telegraf(configs ...string) *programs.Process {
 
 func TestTelegraf(t *testing.T) {
 	t.Parallel()
-	for _, output := range []string{"influxdb", "influxdb_v2"} {
+	for _, output := range []string{"generated", "influxdb"} {
 		t.Run(output, func(t *testing.T) {
 			t.Parallel()
 			p, database := installPair(t), "plant"

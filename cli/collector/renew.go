@@ -1,0 +1,127 @@
+package collector
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+)
+
+// maxFileBytes limits the file that Renew reads. It holds the inputs of about 100,000 sensors.
+const maxFileBytes = 16 << 20
+
+// Renew replaces the outputs in the Telegraf configuration at path, and writes the next steps to log.
+// It changes nothing in the cluster, and a repetition changes nothing at all.
+//
+// rate must have passed CheckRate. With 0, the file keeps its rate, unless the collector uses over half of that.
+func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.Writer) error {
+	before, err := readLimited(path)
+	if err != nil {
+		return err
+	}
+	f, err := parseTelegrafFile(string(before))
+	if err != nil {
+		return fmt.Errorf("cannot renew %s: %w", path, err)
+	}
+	present, err := presentRate(ctx, c, f.outputs)
+	if err != nil {
+		return fmt.Errorf("cannot renew %s: %w", path, err)
+	}
+
+	// Thousands keep a repetition from changing the file for a small change of the rate.
+	const step = 1000
+	needed := (2*present + step/2) / step * step
+	f.outputs.Rate = min(cmp.Or(rate, max(f.outputs.Rate, needed)), f.outputs.highestRate())
+	after, err := f.render()
+	if err != nil {
+		return fmt.Errorf("generate configuration: %w", err)
+	}
+
+	if after == string(before) {
+		fmt.Fprintf(log, "%s is up to date.\n", path)
+	} else {
+		if err := overwrite(path, before, after); err != nil {
+			return err
+		}
+		fmt.Fprintf(log, "%s has new outputs. %[1]s.old has the earlier text, and also contains the password.\n", path)
+	}
+	f.advise(log, present)
+	return nil
+}
+
+func readLimited(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	content, err := io.ReadAll(io.LimitReader(file, maxFileBytes+1))
+	if len(content) > maxFileBytes {
+		return nil, fmt.Errorf("%s has over %d MiB: name the collector's configuration of Telegraf", path, maxFileBytes>>20)
+	}
+	return content, err
+}
+
+// overwrite saves the earlier text, and then writes in place, which keeps the owner and the mode that Telegraf needs.
+func overwrite(path string, before []byte, after string) error {
+	if err := checkfile.Replace(path+".old", before); err != nil {
+		return err
+	}
+	if err := os.WriteFile(path, []byte(after), 0o600); err != nil {
+		return fmt.Errorf("%w; %s.old has the earlier text", err, path)
+	}
+	return nil
+}
+
+// presentRate returns the rows a second of the busiest sender that logs in as o does. It returns an
+// error if the cluster could not serve the new outputs.
+func presentRate(ctx context.Context, c *client.Client, o outputs) (int, error) {
+	users, err := c.Query(ctx, "SHOW USERS") // also selects a host that responds
+	if err != nil {
+		return 0, fmt.Errorf("list accounts: %w", err)
+	}
+	if len(rowsOf(users, o.Account)) == 0 {
+		return 0, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
+	}
+
+	// An older host would make the new output drop its batch when a login is refused.
+	status, err := c.Status(ctx, c.EndPoint())
+	if err != nil {
+		return 0, fmt.Errorf("list hosts: %w", err)
+	}
+	if status.Level < int(level.Seventh) {
+		return 0, fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
+			status.Level, level.Seventh)
+	}
+
+	senders, err := c.Query(ctx, "SHOW SENDERS")
+	if err != nil {
+		return 0, fmt.Errorf("list senders: %w", err)
+	}
+	var busiest float64
+	for _, sender := range rowsOf(senders, o.Account) {
+		rate, err := strconv.ParseFloat(sender["rows_per_second"], 64)
+		if err != nil {
+			return 0, fmt.Errorf("list senders: %w", err)
+		}
+		busiest = max(busiest, rate)
+	}
+	return int(busiest), nil
+}
+
+func (f telegrafFile) advise(log io.Writer, present int) {
+	fmt.Fprintf(log, "It keeps up with %d metrics a second while a host is dead. Collector %s sends %d now.\n",
+		f.outputs.Rate, f.outputs.Account, present)
+	if f.readsMQTT() {
+		fmt.Fprintln(log, f.outputs.brokerAdvice())
+	}
+	fmt.Fprintln(log, "Install it in its old place on the collector's machine. A restart loses Telegraf's backlog, so wait until")
+	fmt.Fprintln(log, "tnode status shows all hosts ready and the collector's newest rows have arrived. Then run: systemctl restart telegraf")
+}

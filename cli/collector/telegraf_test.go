@@ -1,0 +1,155 @@
+package collector
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+)
+
+// released returns a file that release 0.7.0 has printed.
+func released(t testing.TB, program string) string {
+	t.Helper()
+	text, err := os.ReadFile("testdata/0.7.0-" + program + ".conf")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// renewed returns text with new outputs, and checks that a repetition changes nothing.
+func renewed(t testing.TB, text string) (string, error) {
+	t.Helper()
+	var results [2]string
+	for i := range results {
+		f, err := parseTelegrafFile(text)
+		if err == nil {
+			text, err = f.render()
+		}
+		if err != nil && i > 0 {
+			t.Fatalf("the renewed file is refused: %v\n%s", err, results[0])
+		} else if err != nil {
+			return "", err
+		}
+		results[i] = text
+	}
+	if results[0] != results[1] {
+		t.Errorf("a repetition has changed\n%s\nto\n%s", results[0], results[1])
+	}
+	return text, nil
+}
+
+func TestRenewedFileEqualsNewFile(t *testing.T) {
+	pumps := Subscription{
+		Broker: "mqtt://localhost:1883", Topic: "plant/pumps", Measurement: "pumps", Tags: []string{"pump"}, TimeKey: "time", TimeFormat: "unix_ms",
+	}
+	for program, cfg := range map[string]config{
+		"telegraf": {
+			Options: Options{Account: "line2", CA: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"},
+			URLs:    []string{"https://a.example.com:6041", "https://b.example.com:6041"}, CAFile: telegrafPath,
+		},
+		"mqtt": {Options: Options{Account: "pumps", MQTT: pumps}, URLs: []string{"http://a.example.com:6041", "http://b.example.com:6041"}},
+	} {
+		old := released(t, program)
+		cfg.Program, cfg.Database, cfg.Password, cfg.Path = program, "plant", "PASSWORD", telegrafPath
+		cfg.ClientID = regexp.MustCompile(`tnode[0-9a-f]{8}`).FindString(old)
+		want, err := cfg.render()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again, err := renewed(t, want); err != nil || settingsOf(t, again) != settingsOf(t, want) {
+			t.Errorf("%s: a new file has changed: %v\n%s", program, err, again)
+		}
+
+		for _, saved := range []string{old, "\uFEFF" + strings.ReplaceAll(old, "\n", "\r\n"), strings.TrimSpace(old)} {
+			if got, err := renewed(t, saved); err != nil || settingsOf(t, got) != settingsOf(t, want) {
+				t.Errorf("%s: got %v\n%s\nwant\n%s", program, err, got, want)
+			}
+		}
+	}
+}
+
+// settingsOf returns a configuration without its comments and layout.
+func settingsOf(t testing.TB, text string) string {
+	t.Helper()
+	var settings map[string]any
+	if err := toml.Unmarshal([]byte(text), &settings); err != nil {
+		t.Fatalf("%v in\n%s", err, text)
+	}
+	canonical, err := toml.Marshal(settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(canonical)
+}
+
+func TestRenewalKeepsEdits(t *testing.T) {
+	const (
+		input  = "\n# The boiler\n[[inputs.modbus]]\n  slave_id = ${SLAVE}\n  [inputs.modbus.tags]\n    hall = 'north'\n"
+		output = "\n[[outputs.influxdb_v2]]\n  urls = ['http://archive:8086']\n  rate_limit = '1MB'\n"
+	)
+	old := released(t, "telegraf")
+	edit := func(from, to string) string { return strings.Replace(old, from, to, 1) }
+	for _, c := range []struct {
+		text, want string
+		times      int
+	}{
+		{"[global_tags]\n  site = 'a'\n" + old, "[global_tags]\n  site = 'a'\n", 1},
+		{old + input + output, input + output, 1},
+		{output + old, output, 1},
+		{old + "  tagexclude = ['host']\n", "tagexclude = ['host']", 2},
+		{old + "  [outputs.influxdb_v2.tagpass]\n    cpu = ['cpu0']\n", "tagpass = {cpu = ['cpu0']}", 2},
+		{old + "  tls_cert = '/etc/c.pem'\n", "tls_cert = '/etc/c.pem'", 3},
+		{edit("namedrop = [", "namedrop = ['disk*', "), `namedrop = ["tnode_buffer", "disk*"`, 2},
+		{edit("PASSWORD", `${SECRET}:\"`), `${SECRET}:\""`, 3},
+		{edit(`lenient"`, `lenient", X-Site = "a"`), `"X-Site" = "a"`, 2},
+		{edit(`"2s"`, `"6s"`), "metric_batch_size = 15000", 1},
+		{edit("100000", "900000"), "metric_buffer_limit = 900000", 2},
+	} {
+		if got, err := renewed(t, c.text); err != nil || strings.Count(got, c.want) != c.times {
+			t.Errorf("want %d times %q, got %v\n%s", c.times, c.want, err, got)
+		}
+	}
+}
+
+func TestRenewalRefusesWhatItWouldLose(t *testing.T) {
+	old := released(t, "telegraf")
+	current, err := renewed(t, old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]string{
+		"":                                        "no output",
+		"remote_write:\n  - url: http://a\n":      "no output",
+		old + "  bucket_tag = 'db'\n":             "bucket_tag",
+		old + "  metricpass = 'true'\n":           "metricpass",
+		old + "  urls = [\n":                      "toml",
+		old + released(t, "mqtt"):                 "a file of its own",
+		current + "  tagexclude = ['host']\n":     "differ",
+		strings.Replace(old, "line2:", "", 1):     "ACCOUNT:PASSWORD",
+		strings.Replace(old, `"2s"`, `"soon"`, 1): "timeout",
+	} {
+		if _, err := parseTelegrafFile(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q for\n%s", err, want, text)
+		}
+	}
+}
+
+func FuzzTelegrafFile(plain *testing.F) {
+	f := fuzz.WithMutations(plain)
+	f.Add(released(f, "telegraf"))
+	f.Add(released(f, "mqtt"))
+	f.Fuzz(func(t *testing.T, text string) {
+		file, err := parseTelegrafFile(text)
+		if err != nil {
+			return
+		}
+		if after, err := file.render(); err != nil || !strings.Contains(after, "ceiling=") {
+			t.Errorf("got %v\n%s", err, after)
+		}
+	})
+}
