@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -95,25 +96,31 @@ func memTotal(file string) (int64, bool) {
 }
 
 // limitFiles returns the files that may hold the memory limits of this process's cgroup and its
-// ancestors. In a container, the limit is at the root of the hierarchy.
+// ancestors, under cgroup v1 and v2. In a container, the limit is at the root of the hierarchy.
 func limitFiles(root string) []string {
-	top := filepath.Join(root, "sys/fs/cgroup")
-	files := []string{filepath.Join(top, "memory/memory.limit_in_bytes")}
-	own := "/"
+	var v1, v2 string
 	if b, err := os.ReadFile(filepath.Join(root, "proc/self/cgroup")); err == nil {
-		for line := range strings.Lines(string(b)) {
-			if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-				own = filepath.Clean("/" + path)
+		for line := range strings.Lines(string(b)) { // ID:CONTROLLERS:PATH; see cgroups(7)
+			switch f := strings.SplitN(strings.TrimSpace(line), ":", 3); {
+			case len(f) < 3:
+			case f[1] == "":
+				v2 = f[2]
+			case slices.Contains(strings.Split(f[1], ","), "memory"):
+				v1 = f[2]
 			}
 		}
 	}
-	for {
-		files = append(files, filepath.Join(top, own, "memory.max"))
-		if own == "/" {
-			return files
-		}
-		own = filepath.Dir(own)
+
+	top := filepath.Join(root, "sys/fs/cgroup")
+	return append(withAncestors(filepath.Join(top, "memory"), v1, "memory.limit_in_bytes"), withAncestors(top, v2, "memory.max")...)
+}
+
+// withAncestors returns the named file of a cgroup and of each of its ancestors, in the hierarchy at top.
+func withAncestors(top, group, name string) (files []string) {
+	for group = filepath.Clean("/" + group); group != "/"; group = filepath.Dir(group) {
+		files = append(files, filepath.Join(top, group, name))
 	}
+	return append(files, filepath.Join(top, name))
 }
 
 // minClientConns is the number of client connections allowed regardless of the open file limit,

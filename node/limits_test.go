@@ -37,6 +37,18 @@ func TestUsableMemory(t *testing.T) {
 		{"a systemd unit", map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/system.slice/tnode.service\n",
 			"sys/fs/cgroup/system.slice/tnode.service/memory.max": "max\n", "sys/fs/cgroup/system.slice/memory.max": "2147483648\n"}, 2 << 30},
 		{"an old kernel", map[string]string{"proc/meminfo": machine, "sys/fs/cgroup/memory/memory.limit_in_bytes": "536870912\n"}, 512 << 20},
+		{"a unit under cgroup v1", map[string]string{
+			"proc/meminfo": machine, "proc/self/cgroup": "5:cpu,cpuacct:/\n4:memory:/system.slice/tnoded.service\n1:name=systemd:/other\n",
+			"sys/fs/cgroup/memory/memory.limit_in_bytes":                             "9223372036854771712\n",
+			"sys/fs/cgroup/memory/system.slice/tnoded.service/memory.limit_in_bytes": "1073741824\n",
+		}, 1 << 30},
+		{"a slice under both versions", map[string]string{
+			"proc/meminfo": machine, "proc/self/cgroup": "4:hugetlb,memory:/a:b.slice/tnoded.service\n0::/other\n",
+			"sys/fs/cgroup/memory/a:b.slice/memory.limit_in_bytes": "2147483648\n",
+		}, 2 << 30},
+		{"a container under cgroup v1", map[string]string{
+			"proc/meminfo": machine, "proc/self/cgroup": "4:memory:/docker/1f\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "536870912\n",
+		}, 512 << 20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			root := t.TempDir()
