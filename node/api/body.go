@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/klauspost/compress/snappy"
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
@@ -66,7 +67,7 @@ type Body struct {
 	buffer  *[]byte // nil before the first grow
 }
 
-// ReadBody reads the body of a request by an account, and decompresses it (gzip or Snappy).
+// ReadBody reads the body of a request by an account, and decompresses it (gzip, Snappy or zstd).
 // The account is empty if the request is not authenticated. The caller must release the body.
 // ReadBody returns ErrBodyTooLong, ErrBody, ErrOverloaded, or ErrAuthFailed if the login was revoked meanwhile.
 func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
@@ -116,21 +117,26 @@ func drainUnread(r *http.Request) {
 }
 
 func (b *Body) read(r *http.Request, encoding string, limit int) error {
+	// InfluxDB's Python client names an encoding in every request, and so does the empty probe with which some versions of vmagent start.
+	if r.ContentLength == 0 {
+		encoding = "identity"
+	}
+
 	in := transferReader{r.Body}
 	switch encoding {
 	case "", "identity":
 		return b.fill(in, int(max(r.ContentLength, 0)), limit)
-	case "snappy":
+	case "snappy", "zstd":
 		compressed := &Body{budget: b.budget, account: b.account}
 		defer compressed.Release()
 		if err := compressed.read(r, "identity", limit); err != nil {
 			return err
 		}
+		if encoding == "zstd" {
+			return b.unzstd(compressed.Bytes(), limit)
+		}
 		return b.unsnappy(compressed.Bytes(), limit)
 	case "gzip":
-		if r.ContentLength == 0 { // InfluxDB's Python client sets the header on every request
-			return b.fill(in, 0, limit)
-		}
 		if !b.budget.Reserve(b.account, gzipBytes) {
 			return ErrOverloaded
 		}
@@ -141,7 +147,7 @@ func (b *Body) read(r *http.Request, encoding string, limit int) error {
 		}
 		return b.fill(z, 0, limit)
 	default:
-		return fmt.Errorf("%w: encoding %.32q is not supported, send gzip, snappy or none", ErrBody, encoding)
+		return fmt.Errorf("%w: encoding %.32q is not supported, send gzip, snappy, zstd or none", ErrBody, encoding)
 	}
 }
 
@@ -176,6 +182,47 @@ func (b *Body) unsnappy(compressed []byte, limit int) error {
 		return fmt.Errorf("%w: snappy: %w", ErrBody, err)
 	}
 	return nil
+}
+
+// zstdDecoder uses its output as the window, so a frame cannot make it allocate one. It stops within a block after the
+// output's capacity. It decodes at most four bodies at once, which bounds its own memory.
+var zstdDecoder, _ = zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true)) // the option is valid
+
+// zstdBlockBytes is the most that one block decompresses to (RFC 8878).
+const zstdBlockBytes = 128 << 10
+
+// unzstd fills b from zstd frames. A frame need not state its length, and others may follow it, so unzstd starts
+// again with twice the buffer until all fit.
+func (b *Body) unzstd(compressed []byte, limit int) error {
+	var first zstd.Header
+	if err := first.Decode(compressed); err != nil {
+		return fmt.Errorf("%w: zstd: %w", ErrBody, err)
+	}
+	if first.FrameContentSize > uint64(limit) {
+		return ErrBodyTooLong
+	}
+
+	for capacity := pooledCapacity(int(first.FrameContentSize)); ; capacity *= 2 {
+		capacity = min(capacity, limit)
+		b.Release()
+		if !b.grow(capacity) {
+			return ErrOverloaded
+		}
+		content, err := zstdDecoder.DecodeAll(compressed, *b.buffer)
+		if err == nil {
+			*b.buffer = append(*b.buffer, content...) // the decoder has usually worked in place
+			return nil
+		}
+
+		// The decoder reports a block that does not fit as a corrupt one.
+		mayBeFull := errors.Is(err, zstd.ErrDecoderSizeExceeded) || len(content)+zstdBlockBytes > capacity
+		if !mayBeFull {
+			return fmt.Errorf("%w: zstd: %w", ErrBody, err)
+		}
+		if capacity == limit {
+			return ErrBodyTooLong
+		}
+	}
 }
 
 // fill reads all of r, which may have at most limit bytes. announced is its length, or zero if unknown.

@@ -15,14 +15,14 @@ import (
 )
 
 // This file decodes the protobuf message prometheus.WriteRequest. It allocates nothing for a known
-// series, whose key is the encoding of its labels. Unknown fields, such as metadata, are skipped.
+// series, whose key is the encoding of its labels. Unknown fields are skipped. So are metadata and
+// exemplars, which only annotate samples.
 
 // The protobuf tags of the known fields: the field number<<3 | the wire type.
 const (
 	requestSeries   = 1<<3 | uint64(protowire.BytesType)
 	seriesLabel     = 1<<3 | uint64(protowire.BytesType)
 	seriesSample    = 2<<3 | uint64(protowire.BytesType)
-	seriesExemplar  = 3<<3 | uint64(protowire.BytesType)
 	seriesHistogram = 4<<3 | uint64(protowire.BytesType)
 	labelName       = 1<<3 | uint64(protowire.BytesType)
 	labelValue      = 2<<3 | uint64(protowire.BytesType)
@@ -139,7 +139,7 @@ func (d *decoder) decodeSeries(encoded []byte) error {
 			if err := d.decodeSample(m.bytes); err != nil {
 				return err
 			}
-		case seriesExemplar, seriesHistogram:
+		case seriesHistogram:
 			d.batch.Drop()
 		}
 	}

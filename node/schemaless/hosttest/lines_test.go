@@ -124,7 +124,7 @@ func TestRemoteWrite(t *testing.T) {
 	bad := remoteSeries(at, one) + remoteSeries(time.Unix(0, 0), one, "a", "old") + remoteSeries(at, one, "a", strings.Repeat("x", 17_000))
 	checkPost(t, h, path, bad+remoteSeries(at, one, "a", "1,b=2")+"\x0a\x7f", 400, "dropped=4")
 	checkCells(t, c, fmt.Sprintf("SELECT v, bits FROM d.metrics WHERE ts = %d ORDER BY v", at.UnixMicro()), fmt.Sprint("NULL ", stale, " 1 NULL"))
-	for outcome, count := range map[string]int{"stored": 4, "rejected": 4, "dropped": 7} {
+	for outcome, count := range map[string]int{"stored": 4, "rejected": 4, "dropped": 0} {
 		checkPost(t, h, "/metrics", "", 200, fmt.Sprintf(`tnode_ingest_samples_total{outcome=%q,protocol="remote_write"} %d`, outcome, count))
 	}
 }
