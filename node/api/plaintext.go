@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file handles plain HTTP on a port with TLS. It serves the clients in the setting plainClients, and
@@ -179,10 +180,15 @@ func (c *sniffingConn) refusePlainHTTP() error {
 	in.N = maxDrainBytes
 	writes := mayWrite(r)
 	drainUnread(r)
+
+	contentType, body := "text/plain", plainHTTPText
+	if isPromQL(r) || isInfluxQL(r) { // Grafana shows only a reason in JSON
+		contentType, body = "application/json", failureJSON(r, Failure{Code: errcode.OutOfService, Text: plainHTTPText})
+	}
 	response := http.Response{
 		StatusCode: http.StatusServiceUnavailable, ProtoMajor: 1, ProtoMinor: 1, Close: true,
-		Header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}},
-		Body:   io.NopCloser(strings.NewReader(plainHTTPText)), ContentLength: int64(len(plainHTTPText)),
+		Header: http.Header{"Content-Type": {contentType + "; charset=utf-8"}},
+		Body:   io.NopCloser(strings.NewReader(body)), ContentLength: int64(len(body)),
 	}
 	setRetryAfter(response.Header, r)
 	return errors.Join(&plainHTTPError{r, writes}, response.Write(c.Conn))

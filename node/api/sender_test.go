@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"github.com/klauspost/compress/snappy"
 	"io"
@@ -82,8 +83,8 @@ func TestStatusOfBodies(t *testing.T) {
 	}
 }
 
-// The server refuses these requests before they reach a handler.
-func TestOnlyLineProtocolLacksRetryAfter(t *testing.T) {
+// refusingServers returns the addresses of servers that refuse a request before it reaches a handler, by their reason.
+func refusingServers(t *testing.T) map[string]string {
 	refuse := errors.New("not now")
 	starting, rebuilding := newTestServer(t, nil), newTestServer(t, nil)
 	starting.SetReady(func(context.Context) error { return refuse })
@@ -92,11 +93,30 @@ func TestOnlyLineProtocolLacksRetryAfter(t *testing.T) {
 	certificates, err := OpenCertificates(cert, key, "", noTimes, discardLog)
 	vtest.Must(t, err)
 
-	addresses := map[string]string{"starting": run(t, starting), "rebuilding": run(t, rebuilding), "plain HTTP": serveTLS(t, certificates)}
-	for reason, address := range addresses {
+	return map[string]string{"starting": run(t, starting), "rebuilding": run(t, rebuilding), "plain HTTP": serveTLS(t, certificates)}
+}
+
+// Grafana takes a 503 of Prometheus for an empty result unless its status is "error". For InfluxDB, it shows only the member "error".
+func TestRefusedQueryHasErrorOfItsAPI(t *testing.T) {
+	for reason, address := range refusingServers(t) {
+		for path, status := range map[string]string{"/prometheus/d/api/v1/query_range": "error", "/query?db=d": "", "/influxdb/v1/query": ""} {
+			response, err := http.Post("http://"+address+path, "text/plain", strings.NewReader("q=1"))
+			vtest.Must(t, err)
+			var got struct{ Status, Error, Desc string }
+			err = json.NewDecoder(response.Body).Decode(&got)
+			response.Body.Close()
+			if err != nil || response.StatusCode != http.StatusServiceUnavailable || got.Status != status || got.Error == "" || got.Error != got.Desc {
+				t.Errorf("%s, %s: got %s with %+v, %v", reason, path, response.Status, got, err)
+			}
+		}
+	}
+}
+
+func TestOnlyLineProtocolLacksRetryAfter(t *testing.T) {
+	for reason, address := range refusingServers(t) {
 		for path, want := range map[string]string{
 			"/write?db=d": "", "/api/v2/write?bucket=d": "", "/influxdb/v1/write?db=d": "", "/influxdb/v1/api/v2/write": "",
-			"/rest/sql": "1", "/prometheus/v1/remote_write/write": "1",
+			"/api/v3/write_lp?db=d": "", "/rest/sql": "1", "/prometheus/v1/remote_write/write": "1",
 		} {
 			response, err := http.Post("http://"+address+path, "text/plain", strings.NewReader("m v=1"))
 			vtest.Must(t, err)

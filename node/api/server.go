@@ -89,6 +89,7 @@ type Server struct {
 	routes        []route      // fixed before Run; the first match wins
 
 	handshakeFailed func(*clientConn, error) // fixed before Run; may be nil
+	misdirected     func(*http.Request)      // likewise; see RecordUnknownPath
 
 	limiter                  *connlimit.Limiter
 	handshakes               *connlimit.Gate // of TLS; they get at most half of the cores
@@ -274,6 +275,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotImplemented)
 		return
 	}
+	s.RecordUnknownPath(r)
 	http.Error(w, "no such path: "+r.URL.Path+"\navailable paths: "+strings.Join(s.paths(), " "), http.StatusNotFound)
 }
 
@@ -403,8 +405,25 @@ func writeFailure(w http.ResponseWriter, r *http.Request, f Failure) {
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(f.Status)
-	json.NewEncoder(w).Encode(struct { //nolint:errcheck // the client has gone
-		Code uint16 `json:"code"`
-		Desc string `json:"desc"`
-	}{f.Code, f.Text})
+	_, _ = io.WriteString(w, failureJSON(r, f)) // fails only if the client has gone
+}
+
+// failureJSON encodes f. For the APIs of Prometheus and InfluxDB, it adds the members of their errors. Without them,
+// Grafana would show an empty panel, or an error without a reason.
+func failureJSON(r *http.Request, f Failure) string {
+	body := struct {
+		Code      uint16 `json:"code"`
+		Desc      string `json:"desc"`
+		Status    string `json:"status,omitempty"`
+		ErrorType string `json:"errorType,omitempty"`
+		Error     string `json:"error,omitempty"`
+	}{Code: f.Code, Desc: f.Text}
+	switch {
+	case isPromQL(r):
+		body.Status, body.ErrorType, body.Error = "error", "unavailable", f.Text
+	case isInfluxQL(r), isLineProtocol(r):
+		body.Error = f.Text
+	}
+	text, _ := json.Marshal(body) // cannot fail for strings and numbers
+	return string(text) + "\n"
 }

@@ -69,6 +69,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 
 	database, endpoint, ok := strings.Cut(strings.TrimPrefix(r.URL.Path, "/prometheus/"), "/api/v1/")
 	if !ok || endpoint == "write" {
+		h.server.RecordUnknownPath(r)
 		return errNoPath
 	}
 
