@@ -15,7 +15,7 @@ func TestRefusedLinesGetNoRetryAfter(t *testing.T) {
 	c := testhost.Start(t)
 	c.Exec("CREATE DATABASE d VGROUPS 1", "ALTER DATABASE d READONLY 1", "CREATE USER app PASS 'something'", "GRANT ALL ON d.* TO app")
 
-	for _, path := range []string{"/write?db=d", "/api/v2/write?bucket=d", "/influxdb/v1/write?db=d", "/influxdb/v1/api/v2/write?bucket=d"} {
+	for _, path := range []string{"/write?db=d", "/api/v2/write?bucket=d", "/influxdb/v1/write?db=d", "/influxdb/v1/api/v2/write?bucket=d", "/api/v3/write_lp?db=d"} {
 		response, err := http.Post("http://app:something@"+c.Hosts[0].HTTP+path, "text/plain", strings.NewReader("m v=1"))
 		vtest.Must(t, err)
 		response.Body.Close()

@@ -1,8 +1,9 @@
-// Package influx serves the write endpoints of InfluxDB 1 and 2, and the query endpoint of InfluxDB 1.
+// Package influx serves the write endpoints of InfluxDB 1, 2 and 3, and the query endpoint of InfluxDB 1.
 // It keeps no state. See line-protocol.md and influxql.md in docs/reference.
 package influx
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -32,6 +33,24 @@ var precisions = map[string]time.Duration{
 	"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour,
 }
 
+// precisionsV3 holds the further names of InfluxDB 3. Its default is to guess.
+var precisionsV3 = map[string]time.Duration{
+	"": guessedUnit, "auto": guessedUnit,
+	"nanosecond": time.Nanosecond, "microsecond": time.Microsecond, "millisecond": time.Millisecond, "second": time.Second,
+}
+
+// guessedUnit stands for the result of guessUnit for each line.
+const guessedUnit time.Duration = -1
+
+// guessUnit returns the coarsest unit in which ts is within 5e9 seconds of 1970, or before June 2128, as InfluxDB 3 does.
+func guessUnit(ts int64) time.Duration {
+	unit := time.Second
+	for bound := int64(5e9); unit > time.Nanosecond && (ts >= bound || ts <= -bound); bound *= 1000 {
+		unit /= 1000
+	}
+	return unit
+}
+
 type handler struct {
 	senders *api.Senders
 	writer  *schemaless.Writer
@@ -49,6 +68,7 @@ func Register(server *api.Server, senders *api.Senders, writer *schemaless.Write
 		server.Handle(prefix+"/ping", http.HandlerFunc(ping))
 		server.Handle(prefix+"/health", http.HandlerFunc(health))
 	}
+	server.Handle("/api/v3/write_lp", http.HandlerFunc(h.writeV3))
 }
 
 // ping and health need no account. The server answers them itself, with 503, while the host cannot serve.
@@ -112,7 +132,7 @@ func statusOf(err error) int {
 
 func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 	err := h.senders.ServeWrite(r, r.URL.Query().Get("db"), statusOf, func(s access.Session, body []byte) error {
-		err := h.write(r, s, r.URL.Query().Get("rp"), body)
+		err := h.write(r, s, r.URL.Query().Get("rp"), nil, body)
 		if errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) { // on this text, Telegraf creates it and retries
 			err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
 		}
@@ -123,11 +143,21 @@ func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 
 func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
 	database, policy, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
-	err := h.senders.ServeWrite(r, database, statusOf, func(s access.Session, body []byte) error { return h.write(r, s, policy, body) })
+	err := h.senders.ServeWrite(r, database, statusOf, func(s access.Session, body []byte) error {
+		return h.write(r, s, policy, nil, body)
+	})
 	respond(w, r, nil, api.ApplyPreference(w, r, err))
 }
 
-func (h *handler) write(r *http.Request, s access.Session, policy string, body []byte) error {
+func (h *handler) writeV3(w http.ResponseWriter, r *http.Request) {
+	err := h.senders.ServeWrite(r, r.URL.Query().Get("db"), statusOf, func(s access.Session, body []byte) error {
+		return h.write(r, s, "", precisionsV3, body)
+	})
+	respond(w, r, nil, api.ApplyPreference(w, r, err))
+}
+
+// write stores a batch. ownPrecisions are those of its endpoint, and take precedence over precisions.
+func (h *handler) write(r *http.Request, s access.Session, policy string, ownPrecisions map[string]time.Duration, body []byte) error {
 	if r.Method != http.MethodPost {
 		return errMethod
 	}
@@ -137,7 +167,9 @@ func (h *handler) write(r *http.Request, s access.Session, policy string, body [
 	if policy != "" && policy != cmp.Or(h.writer.DefaultPolicy(s.Database), influxql.DefaultPolicy) {
 		return h.rejectPolicy(r.Context(), s, policy, body)
 	}
-	rows, err := WriteLines(r.Context(), h.writer, s, body, r.URL.Query().Get("precision"))
+
+	precision := r.URL.Query().Get("precision")
+	rows, err := writeLines(r.Context(), h.writer, s, body, cmp.Or(ownPrecisions[precision], precisions[precision]))
 	if ceiling := ceilingOf(r); ceiling > 0 {
 		h.senders.Paced(s.Sender(s.Database), rows, ceiling)
 	}
@@ -163,26 +195,47 @@ func (h *handler) rejectPolicy(ctx context.Context, s access.Session, policy str
 // WriteLines stores lines in s.Database, with the results of schemaless.Writer.Write. It modifies
 // lines. precision is the unit of their timestamps, such as "ms"; the default is nanoseconds.
 func WriteLines(ctx context.Context, w *schemaless.Writer, s access.Session, lines []byte, precision string) (int64, error) {
-	unit, ok := precisions[precision]
-	if !ok {
+	return writeLines(ctx, w, s, lines, precisions[precision])
+}
+
+// writeLines is like WriteLines for a unit, which is zero for an unknown precision.
+func writeLines(ctx context.Context, w *schemaless.Writer, s access.Session, lines []byte, unit time.Duration) (int64, error) {
+	if unit == 0 {
 		return 0, &statusError{http.StatusBadRequest, "precision must be ns, us, ms, s, m or h"}
 	}
 	return w.Write(ctx, s, protocol, len(lines), func(b *schemaless.Batch) error {
+		hasEscapes := bytes.IndexByte(lines, '\\') >= 0
+		names := unescaper{batch: b}
 		for p := (parser{rest: lines}); p.next(); {
 			line := p.line
-			err := p.parseLine()
+			syntaxErr := p.parseLine()
+			if syntaxErr == nil && hasEscapes {
+				if err := names.unescape(&p); err != nil {
+					return err
+				}
+			}
 			b.SetSeries(p.key)
-			if err != nil {
-				b.RejectCurrent(line, err)
+			if syntaxErr != nil {
+				b.RejectCurrent(line, syntaxErr)
 				continue
 			}
-			if !p.hasTime {
-				p.time = b.Now().UnixNano() / int64(unit)
-			}
-			if err := b.Add(line, p.time, unit, p.fields); err != nil {
+			ts, lineUnit := p.timestamp(unit, b.Now())
+			if err := b.Add(line, ts, lineUnit, p.fields); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+// timestamp returns the time of the last line and its unit, for a request with the given unit and time.
+func (p *parser) timestamp(unit time.Duration, now time.Time) (int64, time.Duration) {
+	switch {
+	case !p.hasTime:
+		unit = max(unit, time.Nanosecond)
+		return now.UnixNano() / int64(unit), unit
+	case unit == guessedUnit:
+		return p.time, guessUnit(p.time)
+	}
+	return p.time, unit
 }
