@@ -15,6 +15,7 @@ import (
 )
 
 // ErrRejected means that Copy has finished, and that some points are in the file of rejected lines.
+// From Copy or Verify, it also means that they have left out a field that the source does not return.
 var ErrRejected = errors.New("rejected")
 
 const diskCheckInterval = 2 * time.Second
@@ -61,7 +62,7 @@ func Copy(ctx context.Context, j Job) error {
 		return fmt.Errorf("%w %s with %s, see %s; the first reason: %s", ErrRejected,
 			screen.Count(c.rejectedLines, "point"), screen.Count(c.rejectedValues, "value"), c.rejectedPath(), c.firstReason)
 	}
-	return nil
+	return m.unreadableError()
 }
 
 func (c *copier) rejectedPath() string { return c.Checkpoint + ".rejected" }

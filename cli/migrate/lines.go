@@ -37,7 +37,7 @@ func (b *batch) lines() []line {
 		separator := byte(' ')
 		for _, c := range b.cells[p.from:p.to] {
 			valid = valid && canStartWith(c.key)
-			buffer = appendEscaped(append(buffer, separator), c.key, &keySpecials)
+			buffer = appendEscaped(append(buffer, separator), strings.ReplaceAll(c.key, `\"`, `\\"`), &keySpecials)
 			buffer = appendValue(append(buffer, '='), c.value)
 			separator = ','
 		}
@@ -56,7 +56,7 @@ func (b *batch) lines() []line {
 // seriesKey returns the start of a line, and whether the server will read it as s.
 func seriesKey(measurement string, s *series) (key []byte, valid bool) {
 	valid = canStartWith(measurement) && measurement[0] != '#'
-	key = appendEscaped(nil, measurement, &measurementSpecials)
+	key = appendEscaped(nil, keepBackslashes.Replace(measurement), &measurementSpecials)
 	for _, tag := range s.tags {
 		valid = valid && canEscape(tag.Name) && canEscape(tag.Value)
 		key = appendEscaped(append(key, ','), tag.Name, &keySpecials)
@@ -73,6 +73,10 @@ func canEscape(name string) bool {
 
 // canStartWith is canEscape for a name at a position where blanks are skipped.
 func canStartWith(name string) bool { return canEscape(name) && name[0] != '\t' && name[0] != '\r' }
+
+// keepBackslashes doubles the backslashes of a measurement that the server would take for escapes. In a field key,
+// that concerns only the one before a quote.
+var keepBackslashes = strings.NewReplacer(`\=`, `\\=`, `\"`, `\\"`)
 
 // The bytes that need a backslash.
 var (

@@ -10,7 +10,7 @@
 //
 //	M1  The source is only read, one request at a time.
 //	M2  Copy returns nil only if the values written for each unit reach the source's own count.
-//	    Every value that is left out is in the file of rejected lines.
+//	    Every value that is left out is in the file of rejected lines, or its field is named as unreadable.
 //	M3  Repeating or interrupting a run does not change its result. A unit enters the checkpoint
 //	    only after all its lines are acknowledged.
 //	M4  Nothing is deleted, no value is rounded, and no two points are merged.
@@ -66,6 +66,7 @@ type migration struct {
 	Job
 	policies   []*policy // the default, and the others that have values
 	obstacles  []error
+	unreadable []string // describes each field that no query returns
 	checkpoint *checkpoint
 	unitCount  int
 }

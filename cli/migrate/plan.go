@@ -38,6 +38,8 @@ type measurement struct {
 	fields map[string]*field // by key
 	units  []unit            // in ascending order
 
+	unreadable []string // its keys among reservedKeys; fields omits them
+
 	superTable string
 	timeColumn string                // empty if the super table does not exist
 	columns    map[string]sql.Column // the existing ones, by the key that place returns
@@ -124,6 +126,11 @@ func (m *migration) countPolicy(ctx context.Context, p *policy) error {
 		})
 		if err != nil {
 			return err
+		}
+
+		for _, key := range each.unreadable {
+			name := fmt.Sprintf("field %q of measurement %.200q in retention policy %q", key, each.name, p.name)
+			m.unreadable = append(m.unreadable, name)
 		}
 
 		m.unitCount += len(each.units)
@@ -275,8 +282,21 @@ func (m *migration) printPlan(continuousQueries []string) {
 	fmt.Fprintf(m.Out, "%d of %d values need to be copied. Nothing was changed.\n", pending, all)
 }
 
-// printNotes names the values that place moves.
+// unreadableError returns an ErrRejected if the source has fields that no query returns.
+func (m *migration) unreadableError() error {
+	if len(m.unreadable) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w %s that InfluxQL cannot read, such as %s: see tnode help data/influxdb#if-something-differs",
+		ErrRejected, screen.Count(int64(len(m.unreadable)), "field"), m.unreadable[0])
+}
+
+// printNotes names the fields that are left out, and the values that place moves.
 func (m *migration) printNotes() {
+	for _, name := range m.unreadable {
+		fmt.Fprintf(m.Out, "InfluxQL cannot read %s, so it is not copied.\n", name)
+	}
+
 	for _, each := range m.measurements() {
 		for _, key := range each.sortedKeys() {
 			f := each.fields[key]

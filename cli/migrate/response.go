@@ -125,10 +125,16 @@ func (d *decoder) resultMember(key string) error {
 	return d.Skip()
 }
 
+// errTooManyBuckets means that a query has more intervals than the source allows. InfluxDB has only a text for it.
+var errTooManyBuckets = errors.New("max-select-buckets limit exceeded")
+
 func (d *decoder) sourceError() error {
 	text, err := d.text()
 	if err != nil {
 		return err
+	}
+	if strings.HasPrefix(text, errTooManyBuckets.Error()) {
+		return errTooManyBuckets
 	}
 	return fmt.Errorf("%.500q", text)
 }

@@ -77,8 +77,12 @@ func (s Source) query(ctx context.Context, statement string, onRow rowFunc) erro
 	if err == nil || rowErr != nil {
 		return rowErr
 	}
-	// The cause is not wrapped: a caller would take a network error for one of the target.
-	return fmt.Errorf("query InfluxDB at %s: %.200s: %s", s.Address, statement, cmp.Or(context.Cause(ctx), err).Error())
+
+	// No other cause is wrapped: a caller would take a network error for one of the target.
+	if !errors.Is(err, errTooManyBuckets) {
+		err = errors.New(cmp.Or(context.Cause(ctx), err).Error())
+	}
+	return fmt.Errorf("query InfluxDB at %s: %.200s: %w", s.Address, statement, err)
 }
 
 type watchedReader struct {
@@ -238,7 +242,11 @@ func (s Source) measurements(ctx context.Context, p *policy) (list []*measuremen
 	return list, err
 }
 
-// readFields sets m.fields. One query for all measurements would occupy InfluxDB for many minutes if
+// reservedKeys are field keys that InfluxDB stores, but whose values no query returns. It answers with the measurement's
+// metadata instead, in rows of 1970 that ignore the condition.
+var reservedKeys = []string{"_name", "_fieldKey", "_seriesKey", "_tagKey", "_tagValue"}
+
+// readFields sets m.fields and m.unreadable. One query for all measurements would occupy InfluxDB for many minutes if
 // it has hundreds of measurements and shards.
 func (s Source) readFields(ctx context.Context, m *measurement) error {
 	return s.show(ctx, "SHOW FIELD KEYS FROM "+m.identifier(), []string{"fieldKey", "fieldType"}, func(name string, texts []string) error {
@@ -246,6 +254,13 @@ func (s Source) readFields(ctx context.Context, m *measurement) error {
 		if m.policy.fieldCount > maxFields {
 			return errTooManyFields
 		}
+		if slices.Contains(reservedKeys, texts[0]) {
+			if !slices.Contains(m.unreadable, texts[0]) { // it has a row for each type
+				m.unreadable = append(m.unreadable, texts[0])
+			}
+			return nil
+		}
+
 		typ, known := fieldTypes[texts[1]]
 		if !known {
 			return fmt.Errorf("field %q of measurement %q has the unsupported type %q", texts[0], name, texts[1])
@@ -278,10 +293,34 @@ func (s Source) countSeries(ctx context.Context, m *measurement, limit int) (n i
 	return n, err
 }
 
-// count returns a unit for each day of a span on which m has values, in ascending order.
-func (s Source) count(ctx context.Context, m *measurement, within span) (units []unit, err error) {
+// needsFieldList reports whether a query of the span must name its fields, because a wildcard would give wrong values.
+func (m *measurement) needsFieldList(within span) bool {
+	return len(m.unreadable) > 0 || m.mayMixTypes(within)
+}
+
+// count returns a unit for each day of the pieces on which m has values, in ascending order. The source may limit the days of
+// a query, and those between the pieces count too. After that refusal, count asks for each half.
+func (s Source) count(ctx context.Context, m *measurement, pieces ...span) ([]unit, error) {
+	within := span{pieces[0].first, pieces[len(pieces)-1].last}
+	units, err := s.countOnce(ctx, m, within)
+	if !errors.Is(err, errTooManyBuckets) || within.withinDay() {
+		return units, err
+	}
+
+	if len(pieces) == 1 {
+		pieces = within.halves()
+	}
+	if units, err = s.count(ctx, m, pieces[:len(pieces)/2]...); err != nil {
+		return nil, err
+	}
+	later, err := s.count(ctx, m, pieces[len(pieces)/2:]...)
+	return append(units, later...), err
+}
+
+// countOnce is count with one query.
+func (s Source) countOnce(ctx context.Context, m *measurement, within span) (units []unit, err error) {
 	selected := "COUNT(*)"
-	if m.mayMixTypes(within) {
+	if m.needsFieldList(within) {
 		selected = m.typedFields().counts()
 	}
 	statement := "SELECT " + selected + " " + m.from(within) + " GROUP BY time(1d) fill(none)"
@@ -347,7 +386,7 @@ func (s Source) continuousQueries(ctx context.Context) (list []string, err error
 // read passes the points of a unit to onRow, series by series. The first column is the time.
 func (s Source) read(ctx context.Context, m *measurement, u unit, onRow rowFunc) error {
 	selected := "*::field"
-	if m.mayMixTypes(u.span) {
+	if m.needsFieldList(u.span) {
 		fields := m.typedFields()
 		selected, onRow = fields.selection(), fields.merging(onRow)
 	}

@@ -37,7 +37,8 @@ func (s Source) mayCrossGroups(ctx context.Context, m *measurement) (bool, error
 	return series*len(m.fields) <= maxSeriesFields, err
 }
 
-// countUnits sets the fields and units of each. pieces is a result of disjoint. onQuery follows each count.
+// countUnits sets the fields and units of each. pieces is a result of disjoint. onQuery follows each count,
+// with its first piece.
 func (m *migration) countUnits(ctx context.Context, each *measurement, pieces []span, onQuery func(span)) error {
 	if err := m.Source.readFields(ctx, each); err != nil || len(each.fields) == 0 {
 		return err
@@ -54,8 +55,7 @@ func (m *migration) countUnits(ctx context.Context, each *measurement, pieces []
 
 	today := nanoseconds(time.Now().Truncate(day))
 	for chunk := range slices.Chunk(pieces, step) {
-		within := span{chunk[0].first, chunk[len(chunk)-1].last}
-		days, err := m.Source.count(ctx, each, within)
+		days, err := m.Source.count(ctx, each, chunk...)
 		if err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (m *migration) countUnits(ctx context.Context, each *measurement, pieces []
 				each.units = append(each.units, next)
 			}
 		}
-		onQuery(within)
+		onQuery(chunk[0])
 	}
 	return nil
 }
@@ -87,6 +87,13 @@ func (m *migration) mayExtend(each *measurement, next unit) bool {
 }
 
 func (s span) withinDay() bool { return date(s.first) == date(s.last) }
+
+// halves cuts a span of several days at a midnight near its middle.
+func (s span) halves() []span {
+	first, last := time.Unix(0, s.first).Truncate(day), time.Unix(0, s.last).Truncate(day)
+	midnight := nanoseconds(first.Add(last.Sub(first) / 2).Truncate(day).Add(day))
+	return []span{{s.first, midnight - 1}, {midnight, s.last}}
+}
 
 // days names the days of s in a message.
 func (s span) days() string {

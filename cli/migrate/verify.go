@@ -80,6 +80,9 @@ func Verify(ctx context.Context, j Job) error {
 		return fmt.Errorf("of %s, the target lacks %d and has changed %d: run the command without --verify to copy those days again",
 			screen.Count(v.progress.done, "value"), v.total.missing, v.total.different)
 	}
+	if err := m.unreadableError(); err != nil {
+		return fmt.Errorf("compared %s without a difference, but %w", screen.Count(v.progress.done, "value"), err)
+	}
 	fmt.Fprintf(j.Out, "Compared %s in %s. All are equal.\n", screen.Count(v.progress.done, "value"), v.progress.elapsed())
 	return nil
 }

@@ -48,6 +48,8 @@ var oddLines = []string{
 	"texts,tab=a\tb empty=\"\",lines=\"a\nb\\\\\\\"\",binary=\"a\xff\x00b\",long=\"" + strings.Repeat("é", 30_000) + `"`,
 	`limits low=-9223372036854775808i,high=9223372036854775807i,tiny=5e-324,huge=1.7976931348623157e308,third=0.3333333333333333`,
 	`metrics v=1`,
+	`ns\=2;s\=Temp\"7,k\"=v\" f\"=1`,
+	`backslash g\\"=1`,
 	strings.Repeat("m", 300) + "," + strings.Repeat("t", 100) + "=1 " + strings.Repeat("f.", 96) + "=1",
 }
 
@@ -68,8 +70,8 @@ type migration struct {
 	resume  chan struct{}
 }
 
-func newMigration(t *testing.T) *migration {
-	m := &migration{influx: influxdb.Start(t, influxUser, influxPassword), dir: t.TempDir(), secret: filepath.Join(t.TempDir(), "password")}
+func newMigration(t *testing.T, influxConfig ...string) *migration {
+	m := &migration{influx: influxdb.Start(t, influxUser, influxPassword, influxConfig...), dir: t.TempDir(), secret: filepath.Join(t.TempDir(), "password")}
 	m.Cluster = programs.NewCluster(t, 2).Start()
 	m.start = time.Now().Truncate(24 * time.Hour).Add(-2 * migrateDays * 24 * time.Hour)
 	if err := os.WriteFile(m.secret, []byte(influxPassword+"\n"), 0o600); err != nil {
@@ -373,6 +375,35 @@ func TestMigrateSparseHistory(t *testing.T) {
 	m.expect(m.begin(0), 0, "Copied 251 values")
 	m.expect(m.begin(0), 0, "Copied 0 values")
 	m.expect(m.begin(0, "--verify"), 0, "Compared 753 values")
+}
+
+// InfluxDB answers a query for a field such as _name with metadata.
+func TestMigrateReportsUnreadableFields(t *testing.T) {
+	t.Parallel()
+	m := newMigration(t)
+	m.influx.Exec("CREATE DATABASE plant")
+	m.influx.Write("plant", "", fmt.Sprintf("only _name=1 %[1]d\nboth,k=a _tagKey=1,_fieldKey=2,v=3,n=4i %[1]d\ntagged,_name=a v=5 %[1]d", m.day(0)))
+	const note = `InfluxQL cannot read field "_name" of measurement "only"`
+	m.expect(m.begin(0, "--dry-run"), 0, note, "3 of 3 values")
+	m.expect(m.begin(0), 4, note, "Copied 3 values", "rejected 3 fields")
+	m.expect(m.begin(0, "--verify"), 4, "compared 3 values without a difference, but rejected 3 fields")
+	m.expectRows("SELECT * FROM plant.`both` WHERE _ts < 1")
+	m.expectRows("SELECT k, v, n FROM plant.`both`", "a|3|4")
+}
+
+// Neither the gap after a point of 1970 nor a long shard group may exceed the source's limit on the days of a query.
+func TestMigrateWithinMaxSelectBuckets(t *testing.T) {
+	t.Parallel()
+	m := newMigration(t, "[coordinator]", "max-select-buckets = 20")
+	m.influx.Exec("CREATE DATABASE plant WITH SHARD DURATION 52w")
+	lines := "pump v=1 0\n"
+	for i := range 60 {
+		lines += fmt.Sprintf("pump v=1 %d\npump v=1 %d\n", m.day(-i), m.day(-i)-1)
+	}
+	m.influx.Write("plant", "", lines)
+	m.expect(m.begin(0), 0, "Copied 121 values")
+	m.expect(m.begin(0), 0, "Copied 0 values")
+	m.expect(m.begin(0, "--verify"), 0, "Compared 121 values .* All are equal")
 }
 
 func TestMigrateMixedNumbersAndContinuousQueries(t *testing.T) {

@@ -40,8 +40,8 @@ type Server struct {
 	user, password string
 }
 
-// Start starts a server with one administrator, and waits until it answers.
-func Start(t *testing.T, user, password string) *Server {
+// Start starts a server with one administrator, and waits until it answers. extra holds further lines of its configuration.
+func Start(t *testing.T, user, password string, extra ...string) *Server {
 	t.Helper()
 	path, err := exec.LookPath("influxd")
 	if err != nil {
@@ -49,7 +49,8 @@ func Start(t *testing.T, user, password string) *Server {
 	}
 	s := &Server{Process: programs.NewExternal(t, path), t: t, user: user, password: password}
 	file := filepath.Join(s.Dir, "influxdb.conf")
-	if err := os.WriteFile(file, fmt.Appendf(nil, config, programs.LocalAddr(programs.FreePort(t)), s.HTTP, s.Dir), 0o600); err != nil {
+	text := fmt.Sprintf(config, programs.LocalAddr(programs.FreePort(t)), s.HTTP, s.Dir) + strings.Join(extra, "\n")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s.Args = []string{"run", "-config", file}
