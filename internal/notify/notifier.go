@@ -220,7 +220,7 @@ func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err 
 	for i, t := range targets {
 		sends.Go(func() {
 			results[i] = Result{From: m.From, Target: t.Name()}
-			output, err := t.send(limited, m)
+			output, err := t.sendWaiting(limited, m)
 			if err != nil {
 				results[i].Error = strings.TrimSpace(err.Error() + " " + Sanitize(output))
 			}

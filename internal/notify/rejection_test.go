@@ -166,7 +166,7 @@ func (b *bench) expect(findings string, subjects ...string) {
 var (
 	contentReplies  = []string{"HTTP 400", "HTTP 413", "HTTP 422", "SMTP 550 5.7.1", "SMTP 552 5.3.4", "SMTP 554 5.6.0"}
 	receiverReplies = []string{
-		"HTTP 401", "HTTP 403", "HTTP 404", "HTTP 429", "HTTP 500", "HTTP 503",
+		"HTTP 401", "HTTP 403", "HTTP 404", "HTTP 500", "HTTP 503",
 		"SMTP 451 4.7.1", "SMTP 530 5.7.0", "SMTP 550 5.1.1", "SMTP 552 5.2.2", "SMTP 550 5.4.5",
 	}
 )
@@ -338,7 +338,7 @@ func TestFlapsAreReportedHourly(t *testing.T) {
 	b.recoveredAt = b.recoveredAt.Add(-recoveryPause)
 	recoverFrom(cableOut)
 	b.expect("", again)
-	recoverFrom(requireSuccess(http.StatusServiceUnavailable, nil))
+	recoverFrom(requireSuccess(http.StatusServiceUnavailable))
 	b.expect("", again)
 }
 

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"regexp"
 	"slices"
@@ -70,7 +71,7 @@ func (q *valueQueue) retryAt(t time.Time) {
 // sendValueAlert sends the next alert of the Outbox, and reports whether there was one.
 func (c *courier) sendValueAlert(ctx context.Context) bool {
 	q := &c.values
-	if c.n.Outbox == nil || !c.target.GetsValueAlerts() || time.Now().Before(q.pausedUntil) {
+	if c.n.Outbox == nil || !c.target.GetsValueAlerts() || time.Now().Before(q.pausedUntil) || c.hold.isActive() {
 		return false
 	}
 
@@ -87,6 +88,9 @@ func (c *courier) sendValueAlert(ctx context.Context) bool {
 	if err == nil {
 		q.unconfirmed = next
 		delete(q.failed, next.Alarm)
+		return true
+	}
+	if errors.Is(err, errHeld) {
 		return true
 	}
 

@@ -16,6 +16,12 @@ import (
 // maxChatBytes keeps the field "text" under Discord's limit of 2,000 characters, however a service counts them.
 const maxChatBytes = 1999
 
+// The limits of ntfy for the message and the title, after it has filled in their templates.
+const (
+	maxNtfyBytes      = 4096
+	maxNtfyTitleBytes = 1024
+)
+
 // rejectionStatuses may be caused by the content of a request. The others blame the URL, the login, a rate limit or the server.
 var rejectionStatuses = []int{
 	http.StatusBadRequest, http.StatusNotAcceptable, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity,
@@ -30,6 +36,10 @@ const teamsPath = "/triggers/manual/paths/invoke"
 
 // postWebhook posts the fields of m, and the field "text" that Slack-style receivers display. Teams also gets a card.
 func (t Target) postWebhook(ctx context.Context, m message) error {
+	if t.hasNtfyTemplate() {
+		m.Subject = elide(m.Subject, maxNtfyTitleBytes-len(gapMark))
+		m = m.fitted(maxNtfyBytes)
+	}
 	payload := struct {
 		Text        string       `json:"text"`
 		Type        string       `json:"type,omitempty"`
@@ -44,12 +54,23 @@ func (t Target) postWebhook(ctx context.Context, m message) error {
 		return err
 	}
 
-	status, err := t.request(ctx, http.MethodPost, t.URL, body)
-	err = requireSuccess(status, err)
-	if slices.Contains(rejectionStatuses, status) {
+	resp, err := t.request(ctx, http.MethodPost, t.URL, body)
+	if err != nil {
+		return err
+	}
+	err = requireSuccess(resp.status)
+	switch {
+	case slices.Contains(rejectionStatuses, resp.status):
 		return rejection{err}
+	case resp.status == http.StatusTooManyRequests:
+		return rateLimit{err, retryAfter(t.parsed().Path, resp.header)}
 	}
 	return err
+}
+
+// hasNtfyTemplate reports whether the URL lets ntfy compose its message from the fields of the JSON.
+func (t Target) hasNtfyTemplate() bool {
+	return slices.ContainsFunc([]string{"tpl", "template", "x-template"}, t.parsed().Query().Has)
 }
 
 type jsonObject map[string]any
@@ -68,20 +89,23 @@ func adaptiveCard(text string) jsonObject {
 	return jsonObject{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
 }
 
-// chatText returns m as escaped text of at most maxChatBytes bytes. It shortens the longest parts first, and omits a link
-// that does not fit.
-func chatText(m message) string {
-	text := slackEscaper.Replace(m.String())
-	for limit := maxChatBytes; len(text) > maxChatBytes && limit > 0; limit = limit * 15 / 16 {
-		part := m
+// chatText returns m as escaped text of at most maxChatBytes bytes.
+func chatText(m message) string { return slackEscaper.Replace(m.fitted(maxChatBytes).String()) }
+
+// fitted returns a form of m whose escaped text has at most maxBytes bytes. It shortens the longest parts first, and omits
+// a link that does not fit.
+func (m message) fitted(maxBytes int) message {
+	part := m
+	for limit := maxBytes; len(slackEscaper.Replace(part.String())) > maxBytes && limit > 0; limit = limit * 15 / 16 {
 		part.Subject, part.Description, part.Action = elide(m.Subject, limit), elide(m.Description, limit), elide(m.Action, limit)
 		if len(m.Trend) > limit {
 			part.Trend = ""
 		}
-		text = slackEscaper.Replace(part.String())
 	}
-	return text
+	return part
 }
+
+const gapMark = "[...]"
 
 // elide keeps at most maxBytes bytes from the start and the end of s, and marks the gap. It keeps whole lines if it can,
 // because a part of a number would mislead.
@@ -97,11 +121,15 @@ func elide(s string, maxBytes int) string {
 	if i := strings.IndexByte(tail, '\n'); i >= 0 {
 		tail = tail[i:]
 	}
-	return strings.ToValidUTF8(head+"[...]"+tail, "")
+	return strings.ToValidUTF8(head+gapMark+tail, "")
 }
 
 func (t Target) callHeartbeat(ctx context.Context) error {
-	return requireSuccess(t.request(ctx, http.MethodGet, t.URL, nil))
+	resp, err := t.request(ctx, http.MethodGet, t.URL, nil)
+	if err != nil {
+		return err
+	}
+	return requireSuccess(resp.status)
 }
 
 // probeWebServer checks the name, route and certificate of the server, and accepts any response. It
@@ -112,19 +140,25 @@ func (t Target) probeWebServer(ctx context.Context) error {
 	return err
 }
 
-func requireSuccess(status int, err error) error {
-	if err == nil && status/100 != 2 {
+func requireSuccess(status int) error {
+	if status/100 != 2 {
 		return fmt.Errorf("the server responded with %d %s", status, http.StatusText(status))
 	}
-	return err
+	return nil
+}
+
+// A webResponse omits the body, which may quote the URL.
+type webResponse struct {
+	status int
+	header http.Header
 }
 
 // request sends one request over a new connection. It follows no redirect, because the login page
 // of a proxy would then count as a delivery.
-func (t Target) request(ctx context.Context, method, address string, body []byte) (status int, _ error) {
+func (t Target) request(ctx context.Context, method, address string, body []byte) (webResponse, error) {
 	req, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
-		return 0, connectionError(err)
+		return webResponse{}, connectionError(err)
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
@@ -142,15 +176,15 @@ func (t Target) request(ctx context.Context, method, address string, body []byte
 	defer client.CloseIdleConnections() // also ends a handshake that has outlived the request
 	resp, err := client.Do(req)
 	if err != nil {
-		return 0, connectionError(err)
+		return webResponse{}, connectionError(err)
 	}
 	defer resp.Body.Close()
-	return resp.StatusCode, nil
+	return webResponse{resp.StatusCode, resp.Header}, nil
 }
 
 // checkTunnel replaces the error of package http for a proxy's refusal, which is the proxy's text.
 func checkTunnel(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
-	if err := requireSuccess(resp.StatusCode, nil); err != nil {
+	if err := requireSuccess(resp.StatusCode); err != nil {
 		return &net.OpError{Op: "proxyconnect", Net: "tcp", Err: err}
 	}
 	return nil
