@@ -59,6 +59,7 @@ const maxConfirming = 64
 func NewSenders(server *Server, auth *Authenticator, metadata Metadata, table *senders.Table) *Senders {
 	s := &Senders{server, auth, metadata, table, semaphore.NewWeighted(1), rate.NewPool(maxConfirming, 1)}
 	server.handshakeFailed, auth.senders = s.recordHandshake, table
+	server.misdirected = s.recordMisdirected
 	return s
 }
 
@@ -158,7 +159,7 @@ func writtenDatabase(r *http.Request) string {
 	switch dir, last := path.Split(r.URL.Path); {
 	case strings.HasSuffix(dir, "/remote_write/"):
 		return last
-	case last == "write":
+	case last == "write", last == "write_lp":
 		bucket, _, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
 		return cmp.Or(r.URL.Query().Get("db"), bucket)
 	}
@@ -326,8 +327,7 @@ func WriteSenderHeader(w http.ResponseWriter, r *http.Request, status int) {
 // InfluxData's JavaScript client reads the header as milliseconds, so it would spend its five retries at once and drop
 // the batch. Without the header, each of InfluxData's clients uses its own backoff, which outlasts a failover.
 func setRetryAfter(h http.Header, r *http.Request) {
-	endpoint := strings.TrimPrefix(r.URL.Path, "/influxdb/v1")
-	if endpoint != "/write" && endpoint != "/api/v2/write" {
+	if !isLineProtocol(r) {
 		h.Set("Retry-After", "1")
 	}
 }
