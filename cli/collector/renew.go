@@ -122,6 +122,6 @@ func (f telegrafFile) advise(log io.Writer, present int) {
 	if f.readsMQTT() {
 		fmt.Fprintln(log, f.outputs.brokerAdvice())
 	}
-	fmt.Fprintln(log, "Install it in its old place on the collector's machine. A restart loses Telegraf's backlog, so wait until")
-	fmt.Fprintln(log, "tnode status shows all hosts ready and the collector's newest rows have arrived. Then run: systemctl restart telegraf")
+	fmt.Fprintln(log, "A restart loses Telegraf's backlog, so wait until all hosts are ready and the collector's newest rows have arrived.")
+	fmt.Fprintln(log, "Then install the file in its old place on the collector's machine, and run: systemctl restart telegraf")
 }

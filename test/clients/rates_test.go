@@ -181,14 +181,14 @@ func TestSiteRate(t *testing.T) {
 	}
 
 	for fault := range hostFaults {
-		run("Telegraf, master "+fault, func(s site) {
+		run("Telegraf with master "+fault, func(s site) {
 			s.install("line2")
 			s.startSensors(1).checkKeepsUp(fault, 4000)
 		})
 	}
-	run("MQTT, master frozen", func(s site) { s.startPumps().checkKeepsUp("frozen", 3000) })
-	run("Prometheus, master frozen", func(s site) { s.scrapeWithFrozenMaster(4000, time.Minute) })
-	run("200 fields, master frozen", func(s site) {
+	run("MQTT with master frozen", func(s site) { s.startPumps().checkKeepsUp("frozen", 3000) })
+	run("Prometheus with master frozen", func(s site) { s.scrapeWithFrozenMaster(4000, time.Minute) })
+	run("200 fields with master frozen", func(s site) {
 		s.install("line2")
 		s.startSensors(200).checkKeepsUp("frozen", 40)
 	})
@@ -203,7 +203,7 @@ func TestSiteRate(t *testing.T) {
 	run("slow link", func(s site) {
 		s.install("line2")
 		f := s.startSensors(1).warmUp()
-		must(s.T, s.rig.Degrade(rig.Clients, []string{rig.A, rig.B}, rig.Line{Kbits: 256, Delay: 20 * time.Millisecond}))
+		must(s.T, s.rig.LimitClientBandwidth(256))
 		f.duringOutage(func() { f.run(500, 40*time.Second) })
 		f.run(500, 10*time.Second)
 		f.awaitAll()
@@ -354,8 +354,8 @@ func TestCeilings(t *testing.T) {
 	}
 
 	measure("Telegraf", 8000, telegraf(1))
-	measure("Telegraf, 16 fields", 800, telegraf(16))
-	measure("Telegraf, --rate 20000", 30_000, telegraf(1, "--rate", "20000"))
+	measure("Telegraf with 16 fields", 800, telegraf(16))
+	measure("Telegraf with --rate 20000", 30_000, telegraf(1, "--rate", "20000"))
 	measure("MQTT", 6000, func(s site, rate int) int { return overload(s.startPumps(), rate) })
 	measure("Prometheus", 20_000, func(s site, rate int) int { return s.scrapeWithFrozenMaster(rate, duration) })
 }

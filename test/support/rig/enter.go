@@ -101,7 +101,7 @@ func Enter(ctx context.Context) (int, error) {
 		return 1, err
 	}
 	prefix := fmt.Sprintf("rig%d", os.Getpid())
-	client := namespace(prefix, Clients)
+	client := namespace(prefix, clientName)
 	defer removeNamespaces(prefix)
 	if err := runAll("ip netns add "+client, "ip -n "+client+" link set lo up"); err != nil {
 		return 1, fmt.Errorf("make a network: %w", err)

@@ -34,7 +34,7 @@ type network struct {
 type link struct{ from, to string }
 
 // hostNumbers holds the last octet of each machine's address.
-var hostNumbers = map[string]int{A: 1, B: 2, Arbitrator: 3, Clients: 4, C: 5, D: 6}
+var hostNumbers = map[string]int{A: 1, B: 2, Arbitrator: 3, clientName: 4, C: 5, D: 6}
 
 func namespace(prefix, name string) string { return prefix + "-" + name }
 
@@ -58,10 +58,10 @@ func newNetwork(parent string, number int, machines []string) (*network, error) 
 		"ip -n " + bridge + " link add br0 type bridge",
 		"ip -n " + bridge + " link set br0 up",
 	}
-	for _, name := range append(slices.Clone(machines), Clients) {
+	for _, name := range append(slices.Clone(machines), clientName) {
 		ns, inner := n.namespace(name), "eth0"
-		if name == Clients { // one namespace, with an interface for each rig
-			ns, inner = namespace(parent, Clients), n.routerInterface()
+		if name == clientName { // one namespace, with an interface for each rig
+			ns, inner = namespace(parent, clientName), n.routerInterface()
 		} else {
 			lines = append(lines, "ip netns add "+ns, "ip -n "+ns+" link set lo up")
 		}
@@ -85,7 +85,7 @@ func (r *Rig) Namespace(name string) string { return r.net.namespace(name) }
 func (r *Rig) Address(name string) string { return r.net.address(name) }
 
 // ClientAddress returns the IP address at which the machines reach the calling process.
-func (r *Rig) ClientAddress() string { return r.net.address(Clients) }
+func (r *Rig) ClientAddress() string { return r.net.address(clientName) }
 
 // ServiceAddress returns the virtual IP address of Options.ServiceAddress.
 func (r *Rig) ServiceAddress() string { return fmt.Sprintf("10.77.%d.50", r.net.number) }
@@ -144,6 +144,12 @@ func (r *Rig) LimitBandwidth(name string, mbits int) error {
 	return runAll(
 		fmt.Sprintf(shape, r.net.namespace(bridgeName), "v"+name, mbits),
 		fmt.Sprintf(shape, r.net.namespace(name), "eth0", mbits))
+}
+
+// LimitClientBandwidth limits what the calling process and its children send to the machines to kbits kbit/s.
+// Excess packets are queued for up to 300 ms.
+func (r *Rig) LimitClientBandwidth(kbits int) error {
+	return run(fmt.Sprintf("tc qdisc replace dev %s root tbf rate %dkbit burst 4kb latency 300ms", r.net.routerInterface(), kbits))
 }
 
 // CutLink silently drops all packets from one machine to another, in that direction only.

@@ -22,7 +22,7 @@ import (
 const (
 	A, B, Arbitrator = "a", "b", "w"
 	C, D             = "c", "d" // with Options.Spares
-	Clients          = "u"      // the machine of the test itself
+	clientName       = "u"
 	bridgeName       = "br"
 )
 

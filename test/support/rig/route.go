@@ -16,7 +16,7 @@ func Connect(one, other *Rig) error {
 	var lines []string
 	for _, r := range []*Rig{one, other} {
 		for _, name := range []string{A, B} {
-			lines = append(lines, fmt.Sprintf("ip -n %s route replace 10.77.0.0/16 via %s", r.Namespace(name), r.Address(Clients)))
+			lines = append(lines, fmt.Sprintf("ip -n %s route replace 10.77.0.0/16 via %s", r.Namespace(name), r.Address(clientName)))
 		}
 	}
 	return runAll(lines...)
@@ -32,7 +32,7 @@ func (r *Rig) CutRoutes(names ...string) error {
 // routerNamespace returns the name of the client's namespace, in which this process runs.
 func routerNamespace() string {
 	prefix, _ := Inside()
-	return namespace(prefix, Clients)
+	return namespace(prefix, clientName)
 }
 
 // ConnectBehindNAT is like Connect, but the router masquerades the site's addresses, and drops all
@@ -80,6 +80,6 @@ func (r *Rig) CutNAT(outbound, inbound bool) error {
 func (r *Rig) LimitRouterLink(kbits int) error {
 	const shape = "tc -n %s qdisc replace dev %s root tbf rate %dkbit burst 2kb latency 1s"
 	return runAll(
-		fmt.Sprintf(shape, r.net.namespace(bridgeName), "v"+Clients, kbits),
+		fmt.Sprintf(shape, r.net.namespace(bridgeName), "v"+clientName, kbits),
 		fmt.Sprintf(shape, routerNamespace(), r.net.routerInterface(), kbits))
 }
