@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
 // This file translates WHERE. InfluxQL has no NOT, so SQL's NULL can stand for its false.
@@ -34,6 +35,9 @@ func splitTime(condition ql.Expr, clock *ql.NowValuer, times *span) (rest ql.Exp
 		if hasPattern(b) {
 			return nil, errors.New("time cannot be compared with a regular expression")
 		}
+		if isUnquotedDate(b.LHS) || isUnquotedDate(b.RHS) {
+			return nil, errors.New("a date without quotes is arithmetic: write a date in single quotes, as in '2027-01-07'")
+		}
 		allowed, err := timeRange(b, clock)
 		if allowed.MinTime().After(allowed.MaxTime()) { // one of them would overflow
 			return nil, errors.New("a time in WHERE must be between the years 1678 and 2261")
@@ -54,6 +58,21 @@ func timeRange(comparison ql.Expr, clock *ql.NowValuer) (allowed ql.TimeRange, e
 	}()
 	_, allowed, err = ql.ConditionExpr(comparison, clock)
 	return allowed, err
+}
+
+// isUnquotedDate applies the rule of SQL to the arithmetic of integers with which e begins.
+func isUnquotedDate(e ql.Expr) bool { return expr.CheckQuotedDate(dateArithmetic(e)) != nil }
+
+// dateArithmetic translates the parts of e that can spell a date. The other parts are nil or lack their operator.
+func dateArithmetic(e ql.Expr) sql.Expr {
+	switch e := unwrap(e).(type) {
+	case *ql.IntegerLiteral:
+		return &sql.Literal{Value: sql.Value{Type: sql.TypeBigInt, Int: e.Val}}
+	case *ql.BinaryExpr:
+		op := map[ql.Token]sql.Op{ql.SUB: sql.OpSub, ql.DIV: sql.OpDiv}[e.Op]
+		return &sql.Binary{Op: op, X: dateArithmetic(e.LHS), Y: dateArithmetic(e.RHS)}
+	}
+	return nil
 }
 
 func unwrap(e ql.Expr) ql.Expr {

@@ -14,7 +14,7 @@ import (
 // finite number is NULL.
 
 // arithmetic returns "x op y". As TDengine clients expect, the result is a DOUBLE, except that & and
-// | give a BIGINT, and a timestamp plus or minus an integer gives a TIMESTAMP.
+// | give a BIGINT, and a timestamp plus or minus an integer gives a TIMESTAMP. See integers.go for +, - and %.
 func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 	x, errX := env.numericOperand(e, x)
 	y, errY := env.numericOperand(e, y)
@@ -25,13 +25,19 @@ func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 	switch {
 	case op == sql.OpBitAnd || op == sql.OpBitOr:
 		return env.intArithmetic(bigintType, op, x, y), nil
-	case op == sql.OpSub && a == sql.TypeTimestamp && b == a: // a DOUBLE would round nanosecond timestamps
+	case op == sql.OpSub && a == sql.TypeTimestamp && b == a:
 		difference := env.intArithmetic(bigintType, op, x, y)
-		return env.floats(difference), env.checkExact(e, difference)
+		return env.exactArithmetic(sql.OpAdd, difference, env.literal(integer(0))), env.checkExact(e, difference)
 	case (op == sql.OpAdd || op == sql.OpSub) && (a == sql.TypeTimestamp && b.Integer() || a.Integer() && b == sql.TypeTimestamp):
-		return env.intArithmetic(timestampType, op, x, y), nil
+		return env.intArithmetic(timestampType, op, x, y), checkSubtractedDate(e)
 	}
-	result := env.binaryFloats(x, y, floatOperators[op])
+
+	var result *Expr
+	if op != sql.OpMul && op != sql.OpDiv && x.isWhole() && y.isWhole() {
+		result = env.exactArithmetic(op, x, y)
+	} else {
+		result = env.binaryFloats(x, y, floatOperators[op])
+	}
 	return result, env.boundResult(e, result, operatorBound(op, x, y), x, y)
 }
 

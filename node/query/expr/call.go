@@ -216,6 +216,9 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 	}
 
 	x, err := c.compile(e)
+	if err == nil && p.class == timeClass {
+		err = CheckQuotedDate(e)
+	}
 	if err != nil {
 		return nil, err
 	}

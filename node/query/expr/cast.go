@@ -266,6 +266,11 @@ func compileCast(c *call) (*Expr, error) {
 		to.Type == sql.TypeVarBinary && !isBytes(from) && from != sql.TypeNull:
 		return nil, invalid(c.source, errcode.ArgumentType, "cannot convert %s to %s", from, to.Type)
 	}
+	if to.Type == sql.TypeTimestamp {
+		if err := CheckQuotedDate(c.source.Args[0]); err != nil {
+			return nil, err
+		}
+	}
 	if n, ok := ExactInteger(c.source.Args[0], to.Type); ok {
 		return c.cast(c.literal(n), to), nil
 	}

@@ -189,6 +189,11 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 	case parsesText && len(x.value.Text) > maxRereadBytes:
 		return nil, invalid(e, errcode.ValueType, "too long for a number or a time")
 	}
+	if other == sql.TypeTimestamp {
+		if err := CheckQuotedDate(e); err != nil {
+			return nil, err
+		}
+	}
 	l, isLiteral := e.(*sql.Literal)
 	if !isLiteral {
 		l = &sql.Literal{Value: x.value}

@@ -45,7 +45,7 @@ const minCodedRows = 16
 // perCode returns x, which depends only on the text column with the given index, in a form that uses
 // the codes of that column. If such nodes are nested, only the outermost does so.
 func (env *Env) perCode(x *Expr, index int) *Expr {
-	if x.isConstant || x.isInput {
+	if x.isConstant || x.isInput || x.unrounded != nil { // the exact values would be those of the dictionary
 		return x
 	}
 	var dictionary, out *sql.Values

@@ -30,6 +30,7 @@ type Expr struct {
 	rowBytes   int
 	mayMatch   blockFilter // nil if block summaries cannot decide the condition
 	floatBound float64     // the result of bound for a computed float
+	unrounded  *[]int128   // the exact values of the last evaluation, if exactArithmetic computes them
 
 	isConstant bool
 	value      sql.Value // if isConstant
@@ -247,12 +248,18 @@ func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error
 		return build(x)
 	}
 	var current *sql.Values
-	body, err := build(env.newExpr(Expr{Column: x.Column, floatBound: x.floatBound, eval: func(*Batch) *sql.Values { return current }}))
+	body, err := build(env.newExpr(Expr{
+		Column:     x.Column,
+		floatBound: x.floatBound,
+		unrounded:  x.unrounded,
+		eval:       func(*Batch) *sql.Values { return current },
+	}))
 	if err != nil {
 		return nil, err
 	}
 	return env.newExpr(Expr{
 		Column:     body.Column,
+		unrounded:  body.unrounded,
 		rowBytes:   x.rowBytes + body.rowBytes,
 		floatBound: body.bound(),
 		eval: func(b *Batch) *sql.Values {

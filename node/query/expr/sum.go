@@ -148,23 +148,6 @@ func (a *floatSum) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnS
 	}
 }
 
-// int128 is the integer high*2^64 + uint64(low).
-type int128 struct{ high, low int64 }
-
-// signMask returns the upper 64 bits that a value of type t has if its top bit is set.
-func signMask(t sql.Type) int64 { return -bit(!isUnsigned(t)) }
-
-func widen(n, signMask int64) int128 { return int128{n >> 63 & signMask, n} }
-
-func (x int128) plus(y int128) int128 {
-	low, carry := bits.Add64(uint64(x.low), uint64(y.low), 0)
-	high, _ := bits.Add64(uint64(x.high), uint64(y.high), carry)
-	return int128{int64(high), int64(low)}
-}
-
-// float treats low as signed, or the halves of a small negative number would cancel each other.
-func (x int128) float() float64 { return float64(x.high-x.low>>63)*(1<<64) + float64(x.low) }
-
 // narrow converts a sum of the first argument to its SQL type.
 func (c *call) narrow(sum int128) (sql.Value, error) {
 	t := sumType(c.args[0].Column.Type).Type

@@ -172,8 +172,12 @@ func constant(env *expr.Env, e sql.Expr) (sql.Value, bool) {
 	return compiled.Constant()
 }
 
-// constantTime evaluates e as a timestamp. It fails for a constant text that is not a time.
+// constantTime evaluates e as a timestamp. It fails for a constant text that is not a time,
+// and for a date without quotes.
 func constantTime(env *expr.Env, e sql.Expr) (ts int64, ok bool, err error) {
+	if err := expr.CheckQuotedDate(e); err != nil {
+		return 0, false, err
+	}
 	l, isLiteral := e.(*sql.Literal)
 	if !isLiteral {
 		v, _ := constant(env, e)
