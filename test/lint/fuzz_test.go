@@ -36,6 +36,7 @@ var notFuzzed = map[string]string{
 	"node/query/expr.binBounds":                         "it needs tables, so FuzzQuery in node/query covers it",
 	"node/api/influxql.parse":                           "FuzzInfluxQL in node/query covers it, with tables",
 	"node/api/influxql.valueAt":                         "a number that it has formatted itself",
+	"node/query/plan.otherReading":                      "a number that it has formatted itself",
 	"node/limits/regexcost.Bytes":                       "digits, matched by a pattern first",
 	"node/query/expr.compileFromBase64":                 functionTable,
 	"node/query/expr.timePattern.read":                  functionTable,

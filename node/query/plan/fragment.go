@@ -342,6 +342,9 @@ func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, exp
 	if err == nil {
 		err = check(and(q.where), src.scope)
 	}
+	if err == nil {
+		err = checkNumericBounds(env, src, and(q.where))
+	}
 	if err != nil {
 		return nil, err
 	}
