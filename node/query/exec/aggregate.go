@@ -202,7 +202,8 @@ func (t *groupTable) partitionsOf(b *Batch, columns []int, rows []int32) []int32
 	return partitions
 }
 
-// groupOf returns the index of a group of the Grid, and creates the group if necessary.
+// groupOf returns the index of a group of the Grid, and creates the group if necessary. It returns -1
+// for an overlapping window that the Grid omits.
 func (t *groupTable) groupOf(id groupID) int32 {
 	// The tables of a partition usually visit the same windows in the same order.
 	t.lastGroup++
@@ -213,6 +214,9 @@ func (t *groupTable) groupOf(id groupID) int32 {
 	if !ok {
 		g := group{groupID: id, start: t.pane.start, end: t.pane.end}
 		if !t.byPane && t.Grid.Overlaps() {
+			if t.Grid.omits(id.window) {
+				return -1
+			}
 			g.start, g.end = t.Grid.start(id.window), t.Grid.end(id.window)
 		}
 		index = int32(len(t.groups))
@@ -309,7 +313,9 @@ func (t *groupTable) assignPane(partition int64, times []int64, from int) (to in
 		return to, nil
 	}
 	for window := p.first; window <= p.last; window++ {
-		t.addRun(t.groupOf(groupID{partition, window}), from, to)
+		if group := t.groupOf(groupID{partition, window}); group >= 0 {
+			t.addRun(group, from, to)
+		}
 	}
 	return to, nil
 }

@@ -142,11 +142,11 @@ func (w *windowFiller) emitPartition(keys *Batch) error {
 
 	row := 0
 	for window := w.first; window <= w.last; window++ {
-		start, end := w.grid.start(window), w.grid.end(window)
-		if start == end { // the time zone has skipped this day
+		if w.grid.omits(window) {
 			continue
 		}
 
+		start, end := w.grid.start(window), w.grid.end(window)
 		exists := row < len(starts) && starts[row] == start && ends[row] == end
 		Append(&Batch{Columns: w.out.Columns[:w.keys]}, keys, 0, 1)
 		appendWindow(w.out.Columns[w.keys:], start, end)

@@ -112,6 +112,12 @@ func (g *Grid) Bounds(ts int64) (start, end int64) {
 func (g *Grid) start(window int64) int64 { return g.at(window*g.step + g.offset) }
 func (g *Grid) end(window int64) int64   { return g.at(window*g.step + g.offset + g.width) }
 
+// omits reports whether a window does not exist, because the clocks skip from before its start to
+// that of the next window. The next window has all its rows.
+func (g *Grid) omits(window int64) bool {
+	return g.instant != nil && g.start(window) == g.start(window+1)
+}
+
 func (g *Grid) at(position int64) int64 {
 	if g.instant == nil {
 		return position
