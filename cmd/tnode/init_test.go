@@ -52,7 +52,7 @@ func TestInitSetsReplicaOnlyForAPairWithoutOne(t *testing.T) {
 		file, args string
 		want       int
 	}{
-		{"", "127.0.0.1", 1},
+		{"", "127.0.0.1", 0},
 		{"", "127.0.0.1 203.0.113.1", 2},
 		{"", "--set replica=1 127.0.0.1 203.0.113.1", 1},
 		{"replica 3\n", "127.0.0.1 203.0.113.1", 3},

@@ -50,7 +50,7 @@ type Config struct {
 	DataDir string // default /var/lib/tnode
 	LogDir  string // default /var/log/tnode
 
-	Replica  int // REPLICA for a CREATE DATABASE that omits it; default 1
+	Replica  int // REPLICA for a CREATE DATABASE that omits it; zero, the default, means meta.View.DefaultReplica
 	KeepDays int // KEEP for a CREATE DATABASE that omits it; default 3650
 
 	NumOfMnodes      int           // maximum number of metadata replicas; default 3

@@ -83,8 +83,9 @@ func keysOf(c *Config) []key {
 			doc: "data directory; it identifies the host"},
 		{name: "logDir", field: &c.LogDir, defaultValue: DefaultLogDir, kind: kindPath, scope: "both",
 			doc: "directory for log files"},
-		{name: "replica", field: &c.Replica, defaultValue: "1", min: 1, max: 4,
-			doc: "number of replicas for a database created on this host without REPLICA"},
+		{name: "replica", field: &c.Replica, defaultValue: "0", max: 4,
+			doc: "number of replicas for a database created on this host without REPLICA; " +
+				"0 means one for each data host, but at most 2 with an arbitrator, and 3 without one"},
 		{name: "keep", field: &c.KeepDays, defaultValue: "3650", min: 1, max: 365_000,
 			doc: "retention in days for a database created without KEEP"},
 		{name: "numOfMnodes", field: &c.NumOfMnodes, defaultValue: "3", min: 1, max: 3,

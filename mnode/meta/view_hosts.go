@@ -26,6 +26,16 @@ func (v *View) EligibleHosts() []id.Host {
 	return hosts
 }
 
+// DefaultReplica returns the number of replicas for a database that does not choose one. Offline hosts
+// count. A majority must outlive any one machine, so two replicas need an arbitrator as their third vote.
+func (v *View) DefaultReplica() int {
+	most := 3
+	if v.Arbitrator.EndPoint != "" {
+		most = 2
+	}
+	return max(1, min(len(v.EligibleHosts()), most))
+}
+
 // Drained reports whether dnode n, or the arbitrator if n is zero, is drained.
 func (v *View) Drained(n id.Host) bool {
 	if v.Drain.Site != "" {

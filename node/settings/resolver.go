@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -131,7 +132,7 @@ func (r *Resolver) ForMnode(v *meta.View) mnode.Settings {
 func (r *Resolver) DatabaseDefaults(v *meta.View) []sql.Setting {
 	c := r.Config(v)
 	return []sql.Setting{
-		{Option: "replica", Ints: []int64{int64(c.Replica)}},
+		{Option: "replica", Ints: []int64{int64(cmp.Or(c.Replica, v.DefaultReplica()))}},
 		{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
 	}
 }

@@ -37,8 +37,7 @@ func TestSingleReplicaAlarm(t *testing.T) {
 
 	mustRunTnode(t, "restore", "-h", a.HTTP, "-d", "plain", "--as", "doubled", "--replica", "2", dir)
 	mustRunTnode(t, "restore", "-h", a.HTTP, "-d", "plain", "--as", "restored", dir)
-	expect("SINGLE_REPLICA database restored")
-	query(t, c, "ALTER DATABASE restored REPLICA 2")
+	awaitCell(t, c, "SHOW CREATE DATABASE restored", "Create Database", "REPLICA 2") // the default of the pair
 	expect("")
 }
 

@@ -340,6 +340,9 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	if view.Arbitrator.EndPoint != "" {
 		o.Replica = max(o.Replica, 2)
 	}
+	if o.ImplicitReplica {
+		o.Replica = max(o.Replica, view.DefaultReplica())
+	}
 	o.Replica, o.FirstKeepMinutes = min(o.Replica, view.DataHosts()), 0
 	o.ImplicitReplica = o.Replica == 1 && (o.ImplicitReplica || req.Options.Replica > 1)
 	if req.NoRemovals { // the source's KEEP would remove the history that this cluster is meant to keep

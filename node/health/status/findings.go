@@ -442,7 +442,7 @@ func (o Overview) findSingleReplicas(add addFinding) {
 	for _, db := range o.View.Databases {
 		if db.Options.ImplicitReplica {
 			add(alarm.SingleReplica, "database "+db.Name, "it was created without REPLICA and has one replica: losing a host loses rows",
-				"run ALTER DATABASE name REPLICA 2, and set replica 2 in the configuration of all hosts; "+
+				"run ALTER DATABASE name REPLICA 2, and remove any line replica 1 from the configuration of all hosts; "+
 					"if one replica is intended, run ALTER DATABASE name REPLICA 1")
 		}
 	}
