@@ -37,7 +37,7 @@ type csvCodec struct {
 	names       []string // the column list of an INSERT
 	prefix      string   // an INSERT up to the values of its first row
 
-	sequences map[sequenceKey]*sequence // set by readOrder
+	sequences map[sequenceKey]*sql.ClockOrder // set by readOrder
 }
 
 func (c *csvCodec) setSchema(ctx context.Context, s schema) (err error) {

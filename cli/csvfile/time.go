@@ -178,26 +178,15 @@ func parseTime(s string, zone *time.Location) (time.Time, error) {
 // parseLocal parses the valid local time s. It returns an error unless s names exactly one instant in
 // the zone, and with errRepeated the earlier of the two.
 func parseLocal(s string, zone *time.Location) (time.Time, error) {
-	t, _ := parseTime(s, zone) // s is valid
-	offsetAt := func(at time.Time) int {
-		_, offset := at.In(zone).Zone()
-		return offset
+	stamp, _ := sql.ParseStamp(s, zone, sql.Microsecond) // s is valid
+	t := sql.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
+	switch {
+	case stamp.ShiftSeconds > 0:
+		return t, errRepeated
+	case stamp.ShiftSeconds < 0:
+		return t, errSkipped
 	}
-	before := offsetAt(t.Add(-24 * time.Hour))
-	after := offsetAt(t.Add(24 * time.Hour))
-	isDate := !strings.ContainsAny(s, ":T") // it means the first instant of the day
-	if before == after || isDate {
-		return t, nil
-	}
-	a, _ := parseTime(s, time.FixedZone("", before)) // s is valid
-	b, _ := parseTime(s, time.FixedZone("", after))
-	switch existsBefore, existsAfter := offsetAt(a) == before, offsetAt(b) == after; {
-	case existsBefore != existsAfter:
-		return t, nil
-	case existsBefore:
-		return a, errRepeated
-	}
-	return t, errSkipped
+	return t, nil
 }
 
 const digits = "0123456789"

@@ -29,7 +29,7 @@ type TimeContext struct {
 // minEpochDigits characters is taken as a timestamp in precision p.
 func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
 	s = strings.TrimSpace(s)
-	t, ok := parseTime(s, zone)
+	t, _, ok := parseTime(s, zone)
 	if !ok {
 		if ts, err := strconv.ParseInt(s, 10, 64); err == nil && len(s) >= minEpochDigits {
 			return ts, nil
@@ -54,8 +54,9 @@ func toTimestamp(t time.Time, p Precision) (int64, error) {
 
 var firstNano, lastNano = time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64)
 
-// parseTime parses the date and time formats of ParseTime without allocating.
-func parseTime(s string, zone *time.Location) (time.Time, bool) {
+// parseTime parses the date and time formats of ParseTime without allocating. local means that s has
+// a time of day, but no offset.
+func parseTime(s string, zone *time.Location) (_ time.Time, local, ok bool) {
 	const basicDate = len("20240501")
 	sc := timeScanner{rest: s}
 	sc.basic = len(s) > basicDate && s[basicDate] == 'T' && isDigit(s[4])
@@ -70,15 +71,16 @@ func parseTime(s string, zone *time.Location) (time.Time, bool) {
 			second = sc.field(":")
 			nanos = sc.fraction()
 		}
+		local = strings.TrimLeft(sc.rest, " ") == ""
 		zone = sc.zone(zone)
 	}
 	if sc.bad || len(sc.rest) > 0 || month < 1 || month > 12 || day < 1 || hour > 23 || minute > 59 || second > 59 {
-		return time.Time{}, false
+		return time.Time{}, false, false
 	}
 	if last := time.Date(year, time.Month(month)+1, 0, 0, 0, 0, 0, time.UTC).Day(); day > last {
-		return time.Time{}, false
+		return time.Time{}, false, false
 	}
-	return date(year, time.Month(month), day, hour, minute, second, nanos, zone), true
+	return date(year, time.Month(month), day, hour, minute, second, nanos, zone), local, true
 }
 
 // date is time.Date, except that midnight is always the first instant of its day.
@@ -331,6 +333,15 @@ func (d Duration) Ticks(p Precision) (int64, bool) {
 	}
 	fixed, ok := d.Fixed()
 	return int64(fixed / p.Unit()), ok
+}
+
+// cutNanos returns the part of d, or of -d, that Ticks truncates.
+func (d Duration) cutNanos(minus bool, p Precision) int32 {
+	fixed, _ := d.Fixed()
+	if minus {
+		fixed = -fixed
+	}
+	return int32(fixed % p.Unit())
 }
 
 // duration parses a number with a unit of time, such as 10s.

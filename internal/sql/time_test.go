@@ -161,7 +161,7 @@ func FuzzParseTime(tf *testing.F) {
 	f.Add("2024-02-30")
 	f.Fuzz(func(t *testing.T, s string) {
 		trimmed := strings.TrimSpace(s) // ParseTime ignores surrounding spaces
-		got, ok := parseTime(trimmed, time.UTC)
+		got, _, ok := parseTime(trimmed, time.UTC)
 		for _, layout := range []string{time.DateOnly, time.DateTime, "2006-01-02T15:04:05", time.RFC3339Nano} {
 			want, err := time.Parse(layout, s)
 			if err == nil && ok && !got.Equal(want) {
