@@ -325,6 +325,8 @@ const (
 	// Value reads "Invalid value type" or "Value out of range".
 	// A value does not fit its column, such as a word in a `DOUBLE` or 300 in a `TINYINT`. The text names the column.
 	// See tnode help reference/sql#types.
+	// With `rows discarded`, the timestamps of some rows were ambiguous or too fine, and all other rows are stored.
+	// See tnode help reference/sql#insert.
 	Value = 0x0216
 
 	// LineSyntax has no fixed text.
@@ -425,6 +427,7 @@ const (
 
 	// DeleteWhere reads "DELETE takes one time range".
 	// `DELETE` accepts only a time range and conditions on tags. It cannot select rows by their values.
+	// It also refuses a number that looks like a time in another unit: write the time in quotes.
 	// See tnode help data/alter-tables#delete-rows.
 	DeleteWhere = 0x2655
 )

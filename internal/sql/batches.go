@@ -24,6 +24,44 @@ type Batches struct {
 
 	all  []*batch // all[:used] are in use; the rest are kept for reuse
 	used int
+
+	hasShifts bool
+}
+
+// HasShifts reports whether the zone repeats or skips the timestamp of a row that has been read.
+func (s *Batches) HasShifts() bool { return s.hasShifts }
+
+// Doubts holds the doubts of the timestamps in some batches, by row. Rows past the end of a list have none.
+type Doubts map[*Rows][]Doubt
+
+// Doubts returns the doubts of all rows that have been read, or nil if all their timestamps are exact.
+func (s *Batches) Doubts() (all Doubts) {
+	for _, b := range s.all[:s.used] {
+		if len(b.doubts) == 0 {
+			continue
+		}
+		if all == nil {
+			all = Doubts{}
+		}
+		all[&b.rows] = b.doubts
+	}
+	return all
+}
+
+// Stamp returns the timestamp of a row with its doubt.
+func (d Doubts) Stamp(rows *Rows, row int) Stamp {
+	s := Stamp{Time: rows.Timestamps[row]}
+	if list := d[rows]; row < len(list) {
+		s.Doubt = list[row]
+	}
+	return s
+}
+
+// addDoubt records the doubt of the last timestamp of b.
+func (s *Batches) addDoubt(b *batch, d Doubt) {
+	clear(alloc.Extend(s.Memory, &b.doubts, b.rows.Len()-len(b.doubts)))
+	b.doubts[len(b.doubts)-1] = d
+	s.hasShifts = s.hasShifts || d.ShiftSeconds != 0
 }
 
 // A ColumnFinder finds the columns of a table by name.
@@ -53,6 +91,8 @@ type batch struct {
 	plan  []slot   // one slot for each value of a group; the slots point into rows
 	named []Column // the columns in names, without the timestamp; unused if names is empty
 	rows  Rows
+
+	doubts []Doubt // of the timestamps, up to the last one that has any
 }
 
 // maxCachedBatches is the number of recent batches that batchFor searches, and the number of batches
@@ -61,9 +101,10 @@ const maxCachedBatches = 64
 
 // Reset empties the batches and keeps their memory.
 func (s *Batches) Reset() {
-	s.Finder, s.Memory = nil, nil
+	s.Finder, s.Memory, s.hasShifts = nil, nil, false
 	for _, b := range s.all[:s.used] {
 		b.names = nil // the names would keep the statement text alive
+		b.doubts = nil
 	}
 	s.all, s.used = slices.Delete(s.all, min(len(s.all), maxCachedBatches), len(s.all)), 0
 }

@@ -28,7 +28,9 @@ var Grammar = []Topic{{
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]... [RESTORED]",
 	Text: "REPLICA is the number of hosts that store each row, and VGROUPS the number of shards. " +
 		"KEEP is the age at which rows expire, in days or with the unit m, h or d. " +
-		"PRECISION is the unit of timestamps. The configuration keys replica and keep change the defaults. " +
+		"PRECISION is the unit of timestamps. Without REPLICA, each data host gets a copy, whether it is online or not, " +
+		"but there are at most two copies with an arbitrator, and three without one. " +
+		"The configuration keys replica and keep change the defaults. " +
 		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for a pipe that is behind " +
 		"(0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
 		"DEFAULT_POLICY is the retention policy by which clients of InfluxDB reach this database. " +
@@ -89,7 +91,11 @@ var Grammar = []Topic{{
 		"A text column or tag stores an unquoted number as it is written. " +
 		"USING creates the table if it does not exist, and fails if the table exists and does not belong to that super table. " +
 		"With tbname among the columns, each row names its child table in a case-sensitive string. " +
-		"A missing table is created as by USING; an existing one keeps its tags.",
+		"A missing table is created as by USING; an existing one keeps its tags. " +
+		"A row is discarded if its local time stays ambiguous at a change of the clocks " +
+		"(see tnode help data/tables#when-the-clocks-change), " +
+		"or if rounding to the database's precision lets another row of the statement replace one of its values. " +
+		"The statement then stores the other rows, returns an error, and raises SAMPLES_DISCARDED.",
 	Examples: []string{
 		"INSERT INTO p1 VALUES ('2026-12-22T08:00:00Z', 1.5) (NOW, 1.75)",
 		"INSERT INTO p2 USING pumps TAGS ('south') (ts, flow) VALUES (NOW - 1m, 2)",
@@ -194,6 +200,7 @@ EVENT_WINDOW START WITH condition END WITH condition [TRUE_FOR(duration)]
 COUNT_WINDOW(rows [, step])`,
 	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
 		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. " +
+		"Windows of days follow the local clock, and no two of them have the same start, even where summer time skips an hour. " +
 		"FILL adds the empty windows, and needs a start and an end time in WHERE; " +
 		"without PARTITION BY, NULL_F and VALUE_F do so even if the whole range is empty. " +
 		"PREV, NEXT and VALUE also replace a NULL in a window that has rows. " +
@@ -270,6 +277,7 @@ json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a string such as '2026-12-22 08:00:00' or '20261222T080000', " +
 		"optionally with Z, UTC or an offset (+02, +0200, +02:00), or a number in the precision of the database. " +
+		"A date without quotes is refused where a time is expected. " +
 		"A constant that is compared with a column is read as INSERT reads it: " +
 		"integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
@@ -277,6 +285,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"Except in DELETE, the other durations also count as numbers in the precision of the database. " +
 		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. " +
 		"LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. " +
+		"Arithmetic on numbers yields a DOUBLE. For +, - and % of integers, only the final result is rounded to that type. " +
 		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0.",
 	Examples: []string{
 		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
@@ -320,7 +329,9 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Syntax: "DELETE FROM [db.]{table | stable} [WHERE condition]",
 	Text: "Deletes rows and returns their number. UNDELETE can restore them until dropGrace expires. " +
 		"The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
-		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. The tables are not dropped.",
+		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. " +
+		"So is a number that would be a time between 2000 and a century from now in another unit than the database's, " +
+		"such as 1798761600000 for PRECISION 'ns', or as the digits of a date: write that time in quotes. The tables are not dropped.",
 	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
 }, {
 	Name:   "UNDELETE",
@@ -619,6 +630,9 @@ func optionTable() [][]string {
 	rows := [][]string{{"option", "values", "default"}}
 	for _, o := range options {
 		_, defaultValue, _ := strings.Cut(o.defaultSetting().String(), " ")
+		if o.names == "replica" {
+			defaultValue = "by the number of hosts"
+		}
 		rows = append(rows, []string{strings.ToUpper(strings.ReplaceAll(o.names, " ", ", ")), o.values(), defaultValue})
 	}
 	return rows

@@ -39,6 +39,7 @@ type Insert struct {
 	header   tableHeader  // the source text of target
 	literals []Literal    // reusable buffer for the tag values of target
 	super    *superClause // nil unless the current clause has tbname among its columns
+	stamps   stampParser
 }
 
 // Target is one table of an Insert.
@@ -93,7 +94,7 @@ func (s *Insert) Next() bool {
 // table lists all columns of the table, the timestamp first, and must not be modified afterwards.
 // rows has only the columns that the statement names, in the statement's order, so its size is
 // proportional to the text. Times are evaluated at tc in precision p. After an error, the contents
-// of the batches are undefined.
+// of the batches are undefined. The caller must handle Batches.Doubts before it writes the rows.
 func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
 	if s.super != nil && len(s.super.tags) == 0 {
@@ -107,6 +108,7 @@ func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches
 	}
 	var r reader // filled in place: a literal would be copied for every table
 	r.p, r.plan, r.rows, r.first, r.timeCtx, r.precision = &s.p, b.plan, &b.rows, b.rows.Len(), tc, p
+	r.batches, r.batch, r.stamps = into, b, &s.stamps
 	if s.super != nil {
 		s.super.readChild(r)
 	} else {
@@ -125,6 +127,11 @@ type reader struct {
 	first     int    // index in rows of this table's first row
 	timeCtx   TimeContext
 	precision Precision
+
+	// These serve timestamps that are given as text.
+	batches *Batches
+	batch   *batch // has rows
+	stamps  *stampParser
 }
 
 // parseGroups parses (v, ...) (v, ...) ..., starting after the keyword VALUES.
@@ -232,7 +239,10 @@ func (r *reader) parseValue(dst *slot, i int) int {
 	p.pos = i
 	p.advance()
 	first := p.tok
-	v := r.parseConstant()
+	v, doubt := r.parseKeyText(dst)
+	if v.IsNull() {
+		v = r.parseConstant()
+	}
 	if p.err != nil {
 		if code := codeOf(p.err); code != errcode.Syntax && code != errcode.Incomplete {
 			p.err = r.annotate(p.err, dst)
@@ -247,7 +257,9 @@ func (r *reader) parseValue(dst *slot, i int) int {
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")
 		p.advance()
-		v.Int, err = r.timeCtx.Add(v.Int, p.duration(), minus, r.precision)
+		d := p.duration()
+		v.Int, err = r.timeCtx.Add(v.Int, d, minus, r.precision)
+		doubt.CutNanos += d.cutNanos(minus, r.precision)
 		if p.err != nil {
 			return -1
 		}
@@ -264,10 +276,31 @@ func (r *reader) parseValue(dst *slot, i int) int {
 
 	if dst.values == nil {
 		r.rows.Timestamps = alloc.Append(dst.memory, r.rows.Timestamps, v.Int)
+		if doubt != (Doubt{}) {
+			r.batches.addDoubt(r.batch, doubt)
+		}
 	} else {
 		dst.values.AppendValue(v)
 	}
 	return p.pos
+}
+
+// parseKeyText consumes a row's timestamp if it is a valid time in quotes, with or without the keyword
+// TIMESTAMP. Otherwise it consumes nothing, and returns NULL.
+func (r *reader) parseKeyText(dst *slot) (Value, Doubt) {
+	if dst.values != nil {
+		return Value{}, Doubt{}
+	}
+	p := r.p
+	before := p.mark()
+	if p.tok.kind == text || p.accept("timestamp") && p.tok.kind == text {
+		if stamp, err := r.stamps.parse(p.tok.string(), r.timeCtx.Zone, r.precision); err == nil {
+			p.advance()
+			return Value{Type: TypeTimestamp, Int: stamp.Time}, stamp.Doubt
+		}
+	}
+	p.reset(before)
+	return Value{}, Doubt{}
 }
 
 // isNull reports whether s begins with NULL, in any case, directly followed by delim.

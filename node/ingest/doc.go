@@ -9,5 +9,7 @@
 // the tables that were stored. A batch that is rejected because a schema was stale, or because the
 // database was split, is built again and retried.
 //
+// Rows whose timestamps are ambiguous, or collide after rounding, are reported by a DiscardError.
+//
 // A host has one Writer. Its only state is a pool of buffers and a cache of schemas.
 package ingest

@@ -19,10 +19,12 @@ import (
 // evaluates time expressions such as NOW with m. The caller must have reserved InsertCost bytes of
 // memory for the statement, and ctx must bound the wait for leaders.
 //
-// If only some tables were stored, the error is a *PartialError.
+// If only some tables were stored, the error is a *PartialError. If all rows were stored except
+// some whose time is ambiguous or too fine, it is a *DiscardError.
 func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
 	consumed := false // an Insert can be read only once
 	sent := 0         // attempts that have reached the leaders
+	var lost discards
 	rows, err := w.run(ctx, s, len(q.String()), func(work *insertion) error {
 		if consumed {
 			parsed, err := sql.Parse(q.String())
@@ -35,14 +37,23 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 		if err := w.readAll(ctx, s, q, m, work); err != nil {
 			return err
 		}
+		found, err := w.settleTimes(ctx, s, m, work)
+		if err != nil {
+			return err
+		}
+		if sent == 0 { // a later attempt lacks the tables that are stored
+			lost = found
+		}
 		work.deriveIDs(ctx, sent)
 		sent++
 		return nil
 	})
 	if err != nil {
 		w.senders.Failed(s.Sender(s.DatabaseOf(q.Target().Table)), err)
+		return rows, err
 	}
-	return rows, err
+	lost.Stored = rows
+	return rows, w.Report(s, lost.database, lost.DiscardError)
 }
 
 // readAll parses the rows of all tables in the statement.
@@ -71,8 +82,10 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		return err
 	}
 	t.To = t.Rows.Len()
-	if err := w.checkBackfill(ctx, s, to, p, &t); err != nil {
-		return err
+	if !work.rows.HasShifts() { // otherwise settleTimes checks the decided times
+		if err := w.checkBackfill(ctx, s, to, p, &t); err != nil {
+			return err
+		}
 	}
 
 	if u := target.Using; u != nil {

@@ -36,7 +36,10 @@ func (s *selection) insertResult(ctx context.Context, q *sql.InsertSelect, resul
 		err, page = result.fill(ctx), result.page
 	}
 	result.Columns, result.Rows, result.Affected = nil, 0, w.written
-	if err != nil && w.written > 0 {
+	if err == nil {
+		return w.reportDiscarded()
+	}
+	if w.written > 0 {
 		coded := outcome.Coded(route.UnknownIfPartial(true, err))
 		coded.Text += fmt.Sprintf("; %d rows had already been inserted, and remain", w.written)
 		return coded
@@ -52,6 +55,10 @@ type resultWriter struct {
 	columns   []sql.Column // the target of each column of the query
 	precision sql.Precision
 	written   int64
+
+	// If the query gives the timestamps as text, textKey is that column, and otherwise -1.
+	textKey   int
+	discarded ingest.DiscardError
 }
 
 func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, result *Result) (*resultWriter, error) {
@@ -75,6 +82,7 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		table:     sql.TableName{Database: db.Name, Name: q.Table.Name},
 		names:     q.Columns,
 		precision: db.Options.TimeUnit(),
+		textKey:   -1,
 	}
 	if w.precision != result.Precision {
 		return nil, sql.Unsupported("INSERT ... SELECT between different precisions")
@@ -96,6 +104,9 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		i := slices.Index(all, name)
 		if i < 0 {
 			return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + name + sql.SuggestName(name, all)}
+		}
+		if i == 0 && result.Columns[len(w.columns)].Type.Storage() == sql.StoreBytes {
+			w.textKey = len(w.columns)
 		}
 		w.columns = append(w.columns, schema.Columns[i])
 	}
@@ -137,16 +148,23 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	m := w.env.Memory.Fork(ctx)
 	defer m.Release()
 	rows, bytes := []ingest.TableRows{{Table: w.table.Name, Columns: w.names}}, 0
+	stamps := w.settleTimes(m, b)
 	for row := range b.Rows {
 		for i, c := range w.columns {
+			if row < len(stamps) && stamps[row].ShiftSeconds != 0 {
+				break
+			}
 			v, err := w.convert(b.Columns[i].Value(row), c)
 			if err != nil {
 				return err
 			}
+			if i == w.textKey && row < len(stamps) {
+				v.Int = stamps[row].Time
+			}
 			rows[0].Values = alloc.Append(m, rows[0].Values, v)
 			bytes += 8 + len(v.Text)
 		}
-		if bytes < insertBatchBytes && row < b.Rows-1 {
+		if bytes == 0 || bytes < insertBatchBytes && row < b.Rows-1 {
 			continue
 		}
 		cpu.Release(ctx)
@@ -157,6 +175,42 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 		w.written, rows[0].Values, bytes = w.written+n, rows[0].Values[:0], 0
 	}
 	return nil
+}
+
+// settleTimes applies the rules of INSERT ... VALUES to the timestamps of one page, if they are texts. It returns
+// a stamp for each row before the first invalid time, which convert reports. A stamp with a shift is discarded.
+func (w *resultWriter) settleTimes(m *alloc.Allocator, b *exec.Batch) (stamps []sql.Stamp) {
+	if w.textKey < 0 {
+		return nil
+	}
+	for row := range b.Rows {
+		stamp, err := sql.ParseStamp(b.Columns[w.textKey].Value(row).Text, w.env.Time.Zone, w.precision)
+		if err != nil {
+			break
+		}
+		stamps = alloc.Append(m, stamps, stamp)
+	}
+	w.env.Time.Settle(stamps, w.precision)
+
+	log := ingest.RoundingLog[struct{}]{Memory: m}
+	log.Begin(w.table.Name, slices.Delete(slices.Clone(w.names), w.textKey, w.textKey+1))
+	for _, stamp := range stamps {
+		if stamp.ShiftSeconds != 0 {
+			w.discarded.Add(w.table.Name, func() string { return stamp.Explain(w.env.Time.Zone, w.precision) })
+		} else {
+			log.Add(stamp.Time, stamp.CutNanos, struct{}{})
+		}
+	}
+	for r := range log.Replaced {
+		w.discarded.Add(r.Table, func() string { return r.Reason(w.precision) })
+	}
+	return stamps
+}
+
+// reportDiscarded returns nil unless the statement has discarded rows.
+func (w *resultWriter) reportDiscarded() error {
+	w.discarded.Stored = w.written
+	return w.writer.Report(w.session, w.table.Database, w.discarded)
 }
 
 // maxNumberTextBytes is long enough for any number as text.

@@ -51,6 +51,11 @@ type Batch struct {
 	current    chunkTable
 	currentErr error
 
+	// See rounding.go.
+	rounds  bool // the unit of the request is finer than precision
+	flushed bool // some chunk was stored before the end of the request
+	rounded ingest.RoundingLog[roundedPoint]
+
 	stored, dropped int64
 	rejected        RejectedError
 }
@@ -99,8 +104,9 @@ func (b *Batch) SetSeries(key []byte) {
 	}
 }
 
-// Add adds or rejects a point with at least one field. Its time is ts units after 1970. Add stores
-// the chunk if it is full. If that fails, the caller must stop and return the error.
+// Add adds or rejects a point with at least one field. Its time is ts units after 1970, and the unit must be
+// the same for the whole request. Add stores the chunk if it is full. If that fails, the caller must stop and
+// return the error.
 func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) error {
 	p, err := point{position: int32(position)}, b.currentErr
 	if err == nil {
@@ -115,6 +121,10 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 		}
 	}
 	if p.layout != nil && len(fields) > 0 {
+		if to := b.precision.Unit(); unit < to {
+			b.rounds = true
+			b.chunk.addCut(ts - p.time*int64(to/unit))
+		}
 		b.chunk.add(b.current, p, fields)
 	}
 	if err != nil {
@@ -123,6 +133,7 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 	if b.chunk.memory.Used() < int64(b.chunkBytes) {
 		return nil
 	}
+	b.flushed = true
 	return b.flush()
 }
 
@@ -148,6 +159,7 @@ func convertTime(ts int64, from, to time.Duration) (int64, error) {
 func (b *Batch) flush() error {
 	defer b.chunk.reset()
 	points, maxBytes := b.chunk.groupByTable(), ingest.MaxWriteBytes
+	logsRounded := b.rounds && (b.flushed || b.chunk.mayReplace(points))
 	b.resolveTables()
 	if err := b.fitEarly(points); err != nil {
 		return err
@@ -160,6 +172,9 @@ func (b *Batch) flush() error {
 		switch {
 		case err == nil:
 			b.markStored(points[:n])
+			if logsRounded {
+				b.logRounded(points[:n])
+			}
 			points, refusals = points[n:], 0
 		case n > 1 && isTooLarge(err): // sparse rows expand in a wide table
 			maxBytes /= 2

@@ -15,6 +15,7 @@
 //
 // Invariant: if Writer.Write returns nil or a *RejectedError, every point that was not rejected is
 // durable. A point is rejected only for a cause that was verified for that point: its syntax, a
-// name, a type conflict, a limit, or its time. If the cause is a field, the other fields are durable too.
+// name, a type conflict, a limit, its time, or a later point that rounding has put into its row.
+// If the cause is a field, the other fields are durable too.
 // Any other failure ends the whole request.
 package schemaless

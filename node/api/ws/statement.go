@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -193,14 +194,21 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 	}
 
 	part, deduplicate := 0, c.requestIDs.admit(requestID)
+	var discarded ingest.DiscardError
 	b := batch{statement: s, charge: &out.charge, run: func(text []byte) error {
 		part++
+		partCtx := ctx
 		if deduplicate {
-			return c.run(c.withRequestKey(ctx, requestID, part, text), text, out)
+			partCtx = c.withRequestKey(ctx, requestID, part, text)
 		}
-		return c.run(ctx, text, out)
+		return deferDiscarded(c.run(partCtx, text, out), &discarded, out)
 	}}
 	err = b.runAll()
+	if err == nil && discarded.Discarded > 0 {
+		discarded.Stored = out.AffectedRows
+		s.result = 0
+		return &discarded
+	}
 	s.result, out.Affected = out.ID, out.AffectedRows
 	s.counted, s.affected = err == nil && out.IsUpdate, out.Affected
 
@@ -211,6 +219,20 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 		return withNote(err, "%d earlier rows of this batch were stored", out.Affected)
 	}
 	return withNote(err, "earlier statements of this batch were executed, and affected %d rows", out.Affected)
+}
+
+// deferDiscarded returns err unless it only reports discarded rows. It adds those to total instead, so that
+// the other parts of the batch are stored too.
+func deferDiscarded(err error, total *ingest.DiscardError, out *response) error {
+	part, ok := errors.AsType[*ingest.DiscardError](err)
+	if !ok {
+		return err
+	}
+	total.Reason = cmp.Or(total.Reason, part.Reason)
+	total.Discarded += part.Discarded
+	out.IsUpdate = true
+	out.AffectedRows += part.Stored
+	return nil
 }
 
 // withNote appends a remark to the text of err, and keeps its code.
@@ -291,7 +313,7 @@ func (b *batch) addRow(values []sql.Value, first bool) (err error) {
 // checkTimestamps rejects a timestamp whose unit is ambiguous, because a DELETE would then remove the
 // rows of other years. Outside an INSERT, the magnitude gives the unit. A driver that knows the precision
 // sends a time before 1979 as a number that suggests a coarser unit. Every driver sends a time after
-// the year 9999 as a number that suggests a finer unit.
+// the year 9999 as a number that suggests a finer unit. A recent time in seconds looks like milliseconds in 1970.
 func (b *batch) checkTimestamps(values []sql.Value) error {
 	if b.prepared.Insert || !b.prepared.Update {
 		return nil
@@ -300,7 +322,9 @@ func (b *batch) checkTimestamps(values []sql.Value) error {
 		if v.Type != sql.TypeTimestamp || v.Int == 0 {
 			continue
 		}
-		if unit := sql.BoundPrecision(v.Int); unit > b.prepared.Precision || unit < b.prepared.Precision && b.described {
+		unit := sql.BoundPrecision(v.Int)
+		mayBeSeconds := v.Int >= 1e9 && v.Int < 1e10
+		if mayBeSeconds || unit > b.prepared.Precision || unit < b.prepared.Precision && b.described {
 			return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
 				"Invalid parameters: the unit of the timestamp %d is ambiguous: "+
 					"bind it in %s, and write a time before 1979 or after 9999 into the statement", v.Int, b.prepared.Precision)}

@@ -114,6 +114,8 @@ func TestAmbiguousTimestamps(t *testing.T) {
 		{"stmt2_prepare", "DELETE FROM us.t WHERE ts > ?", 2000 * ms9999, ambiguous},
 		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts < ?", ms1972, ""},
 		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts > ?", 2 * ms9999, ambiguous},
+		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts > ?", ms2026 / 1000, ambiguous},
+		{"prepare", "DELETE FROM us.t WHERE ts > ?", ms2026 / 1000, ambiguous},
 		{"stmt2_prepare", "DELETE FROM ms.t WHERE ? < ts", 2 * ms9999, ambiguous},
 		{"stmt2_prepare", "INSERT INTO us.t (ts) VALUES (?)", 1000 * ms1972, ""},
 		{"stmt2_prepare", "SELECT * FROM ms.t WHERE ts > ?", 1000 * ms2026, ""},
