@@ -157,11 +157,11 @@ func TestStampExplainsItsShift(t *testing.T) {
 // FuzzParseStamp checks that a stamp differs from the result of ParseTime by no more than its shift.
 func FuzzParseStamp(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	zone := loadZone(tf, "Europe/Berlin")
 	for _, s := range []string{"2026-10-25 02:30:00.1234", "2026-03-29T02:00", "2026-10-25 02:30+01", "1893-04-01 00:03", "1798761600000"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
+		zone := loadZone(t, "Europe/Berlin")
 		stamp, err := ParseStamp(s, zone, Millisecond)
 		want, wantErr := ParseTime(s, zone, Millisecond)
 		shift := 1000 * int64(max(stamp.ShiftSeconds, -stamp.ShiftSeconds))
