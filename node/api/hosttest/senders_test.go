@@ -73,6 +73,16 @@ func TestWriteAsInfluxDB3(t *testing.T) {
 	expect.Equal(t, rejectedOfSenders(c), "2")
 }
 
+// The lines of one batch may have different units, of which the database rounds only some.
+func TestGuessedUnitsAreRounded(t *testing.T) {
+	t.Parallel()
+	c := startForCollector(t)
+	c.Exec("CREATE DATABASE coarse VGROUPS 1 PRECISION 'ms'", "GRANT INSERT ON coarse.* TO line2")
+	sendBatch(t, c, "/api/v3/write_lp?db=coarse", "", []byte("m v=1 1700000000\nm w=2 1700000000000500\nm v=3 1700000001"), 204)
+	sendBatch(t, c, "/api/v3/write_lp?db=coarse", "", []byte("n v=1 1700000000\nn v=2 1700000000000500"), 400)
+	c.CheckCells("SELECT COUNT(*), SUM(v), SUM(w) FROM coarse.m", "2 4 2")
+}
+
 func TestBatchForUnknownPathIsListed(t *testing.T) {
 	t.Parallel()
 	c := startForCollector(t)

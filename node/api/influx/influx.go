@@ -235,7 +235,7 @@ func (p *parser) timestamp(unit time.Duration, now time.Time) (int64, time.Durat
 		unit = max(unit, time.Nanosecond)
 		return now.UnixNano() / int64(unit), unit
 	case unit == guessedUnit:
-		return p.time, guessUnit(p.time)
+		return p.time * int64(guessUnit(p.time)), time.Nanosecond // a Batch needs one unit; every guess fits
 	}
 	return p.time, unit
 }
