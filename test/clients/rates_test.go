@@ -321,8 +321,8 @@ func (s site) scrapeWithFrozenMaster(rate int, duration time.Duration) (arrived 
 	arrived = count() - before
 
 	samples := url.Values{"query": {"sum(count_over_time(sensor[1h]))"}, "time": {strconv.FormatInt(time.Now().Unix()-2, 10)}}
-	want := s.promData("http://"+server.HTTP, "query", samples)
 	programs.AwaitAfter(s.T, maxClientDelay, "every sample is stored", func() (bool, string) {
+		want := s.promData("http://"+server.HTTP, "query", samples) // a scrape in progress may still add to it
 		got := s.promData(s.url(s.Client.EndPoint())+"/prometheus/plant", "query", samples)
 		return got == want, fmt.Sprintf("got %s, want %s", got, want)
 	})
