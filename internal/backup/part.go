@@ -84,6 +84,8 @@ type PartSummary struct {
 	Rows   uint64 `json:"rows"`
 	Bytes  uint64 `json:"bytes"`
 	Sum    []byte `json:"sha256"` // SHA-256 of all bytes before the part's KindEnd frame
+	// SumsHash is the Sums.Hash of a vgroup. Only the manifest of a sealed backup has it.
+	SumsHash []byte `json:"sums_sha256,omitempty"`
 
 	Days []Day `json:"-"` // for a vgroup part: the days that follow it
 	Day  Day   `json:"-"` // for a day part, which has no Shard: its day

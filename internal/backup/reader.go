@@ -37,6 +37,7 @@ type Reader struct {
 	current     *partReader   // the part being read; nil between parts
 	vgroup      PartSummary   // the current vgroup, including the days already read
 	pendingDays []Day         // its remaining days
+	sums        Sums          // of its parts that have been read
 	finished    []PartSummary // the vgroups read completely, to compare with the manifest
 	ended       bool          // the manifest has been read
 }
@@ -55,6 +56,12 @@ func (r *Reader) Summary() PartSummary {
 	}
 	return r.current.summary
 }
+
+// Sums returns the hashes of the parts of a vgroup, after Next has returned its KindEnd frame.
+func (r *Reader) Sums() Sums { return r.sums }
+
+// InDay reports whether the frame that Next has returned holds the rows of a day.
+func (r *Reader) InDay() bool { return r.current != nil && r.current.first == KindDay }
 
 // Next returns the next frame. It returns io.EOF after the end of a complete backup, and also if the
 // input ends after a complete vgroup. In the latter case, it has not returned a KindManifest frame.
@@ -109,10 +116,13 @@ func (r *Reader) next() (f Frame, err error) {
 
 // endPart adds the finished part to its vgroup, and records the vgroup after its last day.
 func (r *Reader) endPart() {
+	part := r.current.summary
 	r.vgroup, r.current = r.Summary(), nil
 	if len(r.pendingDays) > 0 {
+		r.sums.AddDay(part)
 		r.pendingDays = r.pendingDays[1:]
 	} else {
+		r.sums = NewSums(part)
 		r.pendingDays = r.vgroup.Days
 	}
 	if len(r.pendingDays) == 0 {

@@ -19,6 +19,11 @@ type Rebuild struct {
 	// Fingerprint identifies the keys, names and service address of the host that served the backup. See invite.Server.Fingerprint.
 	Fingerprint string `json:"fingerprint,omitempty"`
 
+	// KeyID identifies the recovery key, without revealing it. It is empty if the host computes no MACs.
+	KeyID []byte `json:"key_id,omitempty"`
+	// MAC authenticates the hash that a request for a Plan has named. It is empty in a Manifest.
+	MAC []byte `json:"mac,omitempty"`
+
 	// ManifestSum is the SHA-256 of the manifest without Sealed. Decoding a manifest computes it.
 	ManifestSum []byte `json:"-"`
 }
