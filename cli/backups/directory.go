@@ -24,18 +24,25 @@ import (
 
 // A backup directory holds the bytes of the stream format, split into files: one file per vgroup,
 // its day files, and the manifest (manifestName). Each file is renamed into place once it is
-// complete and durable. The manifest is written last.
+// complete and durable. The manifest is written last. A sealed backup also has the files of mac.go.
 const (
 	manifestName     = "whole"
+	macName          = manifestName + ".mac"
 	vgroupFilePrefix = "vgroup-"
+	sumsFilePrefix   = "sums-"
 	tempSuffix       = ".unfinished"
 )
 
 func vgroupFileName(g id.Group) string { return fmt.Sprint(vgroupFilePrefix, g) }
 
-// fileNames returns the names of a vgroup's file and its day files, in stream order.
+func sumsFileName(g id.Group) string { return fmt.Sprint(sumsFilePrefix, g) }
+
+// fileNames returns the names of all files of a vgroup.
 func fileNames(p backup.PartSummary) []string {
 	names := []string{vgroupFileName(p.Shard.Group)}
+	if len(p.SumsHash) > 0 {
+		names = append(names, sumsFileName(p.Shard.Group))
+	}
 	for _, days := range splitDays(p.Days, maxFileDays) {
 		names = append(names, dayFileName(p.Shard.Group, days))
 	}
@@ -43,7 +50,7 @@ func fileNames(p backup.PartSummary) []string {
 }
 
 // backupFileRE matches the files that a backup writes. prune removes no other files.
-var backupFileRE = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|whole)(\.\d+\.unfinished)?$`)
+var backupFileRE = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|sums-\d+|whole(\.mac)?)(\.\d+\.unfinished)?$`)
 
 // writeFile writes the file name in dir atomically and durably.
 func (t *Tool) writeFile(dir location, name string, write func(io.Writer) error) error {

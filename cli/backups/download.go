@@ -74,10 +74,21 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 	}
 
 	// The vgroup's own part comes first in the response, and lists the days to store.
+	d.sums = backup.NewSums(d.group)
 	for _, days := range splitDays(d.group.Days, maxFileDays) {
 		if err := d.storeFile(ctx, dayFileName(s.Group, days), days, put); err != nil {
+			existing.ledger.saveInterrupted(ctx)
 			return d.group, err
 		}
+		if err := existing.ledger.add(ctx, d.sums, days); err != nil {
+			return d.group, err
+		}
+	}
+	if err := existing.ledger.finish(ctx, d.sums); err != nil {
+		return d.group, err
+	}
+	if t.seals() {
+		d.group.SumsHash = d.sums.Hash()
 	}
 
 	if d.unchanged > 0 {
@@ -96,6 +107,7 @@ type download struct {
 	progress func(backup.PartSummary)
 
 	group     backup.PartSummary // the vgroup's part, plus the totals of the days stored so far
+	sums      backup.Sums        // of that part and those days
 	unchanged uint64             // rows that were not sent
 }
 
@@ -105,7 +117,8 @@ func (d *download) isSent(day backup.Day) bool { return !d.known[day.Digest] }
 func (d *download) storeFile(ctx context.Context, name string, days []backup.Day, put storeFunc) error {
 	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, d.isSent) {
 		for _, day := range days {
-			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].PartSummary), d.unchanged+day.Rows
+			d.addDay(d.existing.days[day].PartSummary)
+			d.unchanged += day.Rows
 		}
 		return nil
 	}
@@ -131,8 +144,17 @@ func (d *download) writeDay(ctx context.Context, to io.Writer, day backup.Day) (
 	if err == nil && p.Day != day {
 		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrCorrupt, day)
 	}
-	d.group = d.group.AddDay(p)
+	if err == nil {
+		d.addDay(p)
+	}
 	return err
+}
+
+func (d *download) addDay(p backup.PartSummary) {
+	d.group = d.group.AddDay(p)
+	if p.Sum != nil { // a backup without a seal does not know that of a trusted day
+		d.sums.AddDay(p)
+	}
 }
 
 // copyPart copies and checks the next part of a host's answer.

@@ -25,15 +25,18 @@ import (
 var errWrongBackup = fmt.Errorf("%w: the file belongs to another backup", backup.ErrCorrupt)
 
 // walkGroup visits one vgroup of a backup directory. listed is its entry in the manifest. If the
-// vgroup's own file is damaged or does not match that entry, it salvages the day files. A rebuild
-// with a seal fails at a mismatch instead: the file has changed since unseal read it.
+// vgroup's own file is damaged or does not match that entry, it salvages the day files. If the seal
+// covers that file but not the days, it fails at a mismatch instead: the file has changed since unseal read it.
 func (s *source) walkGroup(listed backup.PartSummary, visit visitor) error {
-	g := &groupReader{source: s, visit: visit, totals: backup.PartSummary{Shard: listed.Shard}}
+	g := &groupReader{source: s, visit: visit, totals: backup.PartSummary{Shard: listed.Shard}, finished: map[int64]bool{}}
+	if s.checksRows {
+		g.loadSums(listed)
+	}
 	if err := visit(backup.Frame{Kind: backup.KindShard}, g.totals); err != nil {
 		return err
 	}
 	stored, err := s.readListedVgroup(listed)
-	if errors.Is(err, errWrongBackup) && s.selection.manifestSum != nil {
+	if errors.Is(err, errWrongBackup) && s.isUnsealed && !s.checksRows {
 		return err
 	}
 	if err != nil {
@@ -64,6 +67,9 @@ type groupReader struct {
 	*source // provides dir and selection, and collects the losses in missing
 	visit   visitor
 	totals  backup.PartSummary // totals of the files that have been read
+
+	sums     *backup.Sums   // if not nil, only the parts that it lists are visited
+	finished map[int64]bool // the numbers of the days that were read to their end
 }
 
 // recordLoss records data that could not be read.
@@ -157,6 +163,9 @@ func (g *groupReader) salvage() error {
 			return err
 		}
 	}
+	if g.sums != nil {
+		g.recordUnreadDays()
+	}
 	return nil
 }
 
@@ -167,12 +176,15 @@ func (g *groupReader) salvage() error {
 // If wantDays is nil, as for the vgroup's own file and during salvage, the whole file is visited.
 func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visitor) error {
 	progress := map[backup.Day]backup.PartSummary{}
-	damage, err := scanFile(g.dir.join(name), func(f backup.Frame, day backup.PartSummary, _ int64) error {
+	damage, err := scanAuthentic(g.dir.join(name), g.sums, func(f backup.Frame, day backup.PartSummary, _ int64) error {
 		if wantDays != nil && (!slices.Contains(wantDays, day.Day) || !g.selection.includesDay(day.Day)) {
 			return nil
 		}
 		previous := progress[day.Day] // the counts are cumulative, so add only the increase
 		progress[day.Day] = day
+		if f.Kind == backup.KindEnd {
+			g.finished[day.Day.Number] = true
+		}
 		g.totals = g.totals.AddDay(backup.PartSummary{Rows: day.Rows - previous.Rows, Bytes: day.Bytes - previous.Bytes})
 		if f.Kind != backup.KindStable && !f.Kind.HasTables() {
 			return nil

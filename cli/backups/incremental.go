@@ -77,6 +77,8 @@ type dayIndex struct {
 	files map[string][]backup.Day // the contents of each undamaged file, by name
 	// base is the vgroup's part in an earlier backup or attempt, or zero. Its days need not be on disk.
 	base backup.PartSummary
+	// ledger is nil unless the backup is sealed and has a directory. The index has only days that it lists.
+	ledger *ledger
 }
 
 // known returns the body of the request for the vgroup s.
@@ -111,18 +113,40 @@ type baseGroup struct {
 	all      []location         // dir and the other bases
 	finished time.Time          // when its manifest was written
 	part     backup.PartSummary // of the vgroup; zero if its file is damaged
+
+	// These are nil unless the new backup is sealed.
+	sums   *backup.Sums // authentic
+	ledger *ledger
 }
 
-// openBase reads the vgroup's file in the newest of the bases that has one.
-func openBase(bases []location, g id.Group) (b baseGroup, _ error) {
+// openBase reads the vgroup's file in the newest of the bases that has one. If the new backup in dir is sealed,
+// that base must also have authentic sums.
+func (t *Tool) openBase(ctx context.Context, dir location, bases []location, g id.Group) (b baseGroup, err error) {
 	b.dir, b.all = newestWith(bases, g), bases
+	if t.seals() {
+		b.sums = &backup.Sums{}
+		if b.dir, *b.sums, err = t.newestAuthentic(ctx, bases, g); err != nil {
+			return b, err
+		}
+		if b.ledger, err = t.openLedger(ctx, dir, g, *b.sums); err != nil {
+			return b, err
+		}
+	}
 	if b.dir.isZero() {
 		return b, nil
 	}
+
 	info, statErr := b.dir.join(manifestName).stat()
 	part, err := readVgroupFile(b.dir.join(vgroupFileName(g)))
+	if err == nil && b.sums != nil && !b.sums.Has(part) {
+		err = errChanged
+		t.printf("%s: %v: find out who can write to it", b.dir.join(vgroupFileName(g)), err)
+	}
 	if statErr == nil && err == nil { // otherwise the tool and the host read all days
 		b.finished, b.part = info.ModTime(), part
+	}
+	if b.sums != nil && b.dir.join(damagedName).exists() {
+		b.finished = time.Time{} // a writer that has changed one file may have hidden other changes
 	}
 	if isRot(err) {
 		return b, markDamaged(b.dir, bases, vgroupFileName(g))
@@ -145,6 +169,15 @@ func (b baseGroup) trustedDays(dir location, name string, generation uint64) (_ 
 	return days, uint64(info.Size())
 }
 
+// sumOf returns the authentic hash of one of the base's days, or nil if the backup is not sealed.
+func (b baseGroup) sumOf(d backup.Day) []byte {
+	if b.sums == nil {
+		return nil
+	}
+	sum := b.sums.Days[d.Number]
+	return sum[:]
+}
+
 // distrust makes the next backup verify a file in which damage was found, and so replace it. If the file is
 // read-only, the rotation does that later.
 func distrust(path location) {
@@ -154,8 +187,8 @@ func distrust(path location) {
 // intactDays returns the days of a vgroup in dir that are trusted or pass verification. That keeps damage
 // in the base from spreading to more than verifyGenerations newer backups.
 func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g id.Group) (dayIndex, error) {
-	x := dayIndex{days: map[backup.Day]storedDay{}, files: map[string][]backup.Day{}, base: base.part}
-	if part, err := readVgroupFile(dir.join(vgroupFileName(g))); err == nil { // of an interrupted attempt
+	x := dayIndex{days: map[backup.Day]storedDay{}, files: map[string][]backup.Day{}, base: base.part, ledger: base.ledger}
+	if part, err := readVgroupFile(dir.join(vgroupFileName(g))); err == nil && x.ledger.accepts(part) { // of an interrupted attempt
 		x.base = part
 	}
 
@@ -169,7 +202,8 @@ func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g i
 		if days, bytes := base.trustedDays(dir, name, t.generation); days != nil {
 			x.files[name] = days
 			for _, d := range days {
-				x.days[d] = storedDay{PartSummary: backup.PartSummary{Day: d, Rows: d.Rows, Bytes: bytes}, path: path, trusted: true}
+				day := backup.PartSummary{Day: d, Rows: d.Rows, Bytes: bytes, Sum: base.sumOf(d)}
+				x.days[d] = storedDay{PartSummary: day, path: path, trusted: true}
 				// The size is that of the whole file, so only the first day counts it.
 				bytes = 0
 			}
@@ -183,20 +217,31 @@ func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g i
 		if damage == nil {
 			continue
 		}
+		baseDamage := base.damageOf(name)
+		if errors.Is(damage, errChanged) && !isRot(baseDamage) {
+			continue // an interrupted attempt may have written the file after its last sums
+		}
 		t.printf("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
-		if err := base.markIfRotten(name); err != nil {
+		if !isRot(baseDamage) {
+			continue
+		}
+		if err := markDamaged(base.dir, base.all, name); err != nil {
 			return x, err
 		}
 	}
 	return x, nil
 }
 
-// verify reads a file and adds its intact days. It returns the results of scanFile.
+// verify reads a file and adds its intact days. It returns the results of scanFile. A day that x.ledger
+// does not accept is damage.
 func (x dayIndex) verify(ctx context.Context, path location) (damage, _ error) {
 	name := path.base()
 	var days []backup.Day
+	var changed error
 	damage, err := scanFile(path, func(f backup.Frame, p backup.PartSummary, offset int64) error {
-		if f.Kind == backup.KindEnd {
+		if f.Kind == backup.KindEnd && !x.ledger.accepts(p) {
+			changed = fmt.Errorf("%s: %w", path, errChanged)
+		} else if f.Kind == backup.KindEnd {
 			days = append(days, p.Day)
 			if _, within, _ := cutDays([]backup.Day{p.Day}, name); len(within) > 0 {
 				x.days[p.Day] = storedDay{PartSummary: p, path: path, offset: offset}
@@ -204,6 +249,7 @@ func (x dayIndex) verify(ctx context.Context, path location) (damage, _ error) {
 		}
 		return context.Cause(ctx)
 	})
+	damage = cmp.Or(damage, changed)
 	x.files[name] = days
 	if damage != nil {
 		delete(x.files, name)

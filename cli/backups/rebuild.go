@@ -27,6 +27,7 @@ type Origin struct {
 	backup.Rebuild
 	State *rebuild.State // nil without the recovery key
 
+	key         string // that has opened State
 	sealWarning string // see source.checkVgroupFiles
 }
 
@@ -74,7 +75,7 @@ func (t *Tool) ReadOrigin(from string, askKey func() (string, error)) (*Origin, 
 	o.State, err = t.unseal(in, key)
 	if err == nil {
 		o.Cluster, o.Taken = o.State.Cluster, o.State.Taken
-		o.sealWarning = in.sealWarning
+		o.key, o.sealWarning = key, in.sealWarning
 	}
 	return o, err
 }
@@ -85,6 +86,7 @@ func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
 	sel := Selection{Merge: true, rebuilds: true}
 	settings := map[string]string{}
 	if o.State != nil {
+		t.RecoveryKey = o.key
 		sel.streams = &o.State.Streams
 		sel.manifestSum = o.ManifestSum
 		sel.alarms = &o.State.Alarms

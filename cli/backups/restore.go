@@ -68,6 +68,9 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		return err
 	}
 	defer in.close()
+	if err := t.authenticate(in); err != nil {
+		return err
+	}
 
 	r := &restoreState{
 		tool:         t,

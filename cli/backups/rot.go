@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 )
 
-// A new backup downloads again what has rotted in its base, but the older backups stay damaged, and their disk
-// may be failing. This file marks those backups, so that scheduled jobs report them for as long as they exist.
+// A new backup downloads again what has rotted or was changed in its base, but the older backups stay damaged, and their
+// disk may be failing. This file marks those backups, so that scheduled jobs report them for as long as they exist.
 
 // damagedName is an empty file in a backup in which a later one has found damage.
 const damagedName = "damaged"
@@ -42,16 +43,18 @@ func markDamaged(base location, older []location, name string) error {
 	return nil
 }
 
-// markIfRotten calls markDamaged if a day file of the base is damaged.
-func (b baseGroup) markIfRotten(name string) error {
+// damageOf returns the damage of a day file of the base, including a change that only its sums reveal.
+func (b baseGroup) damageOf(name string) error {
 	if b.dir.isZero() {
 		return nil
 	}
-	damage, _ := scanFile(b.dir.join(name), func(backup.Frame, backup.PartSummary, int64) error { return nil })
-	if !isRot(damage) {
+	damage, changed := scanFile(b.dir.join(name), func(f backup.Frame, p backup.PartSummary, _ int64) error {
+		if f.Kind == backup.KindEnd && b.sums != nil && !b.sums.Has(p) {
+			return errChanged
+		}
 		return nil
-	}
-	return markDamaged(b.dir, b.all, name)
+	})
+	return cmp.Or(damage, changed)
 }
 
 // markIfDayIsMissing marks the base if none of its files has one of the days that it lists.
@@ -102,7 +105,7 @@ func checkUndamaged(dir location) error {
 	if damaged == 0 {
 		return err
 	}
-	return &schedule.Failure{Public: true, Text: fmt.Sprintf("the disk has damaged %d of the %d backups in %s, "+
-		"and the newer ones are complete again: check that disk; "+
+	return &schedule.Failure{Public: true, Text: fmt.Sprintf("the disk or a writer has damaged %d of the %d backups in %s, "+
+		"and the newer ones are complete again: check that disk, and who can write to it; "+
 		"this ends when those that contain the file %q have expired or are removed", damaged, len(all), dir, damagedName)}
 }

@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -32,7 +31,7 @@ import (
 // source is a backup that is being read: a directory or a stream.
 type source struct {
 	selection Selection
-	stream    io.ReadCloser // nil for a directory
+	stream    *os.File // nil for a directory
 	dir       location
 	others    []location           // in the directory of a schedule, the newest backup of each host, except dir
 	bases     []location           // day files that dir shares with these backups are skipped
@@ -40,7 +39,12 @@ type source struct {
 	manifest  backup.Manifest      // of a stream, known only once it has been read
 	missing   []string             // data found missing from the chosen databases so far
 
-	sealWarning string // see checkVgroupFiles
+	// Tool.authenticate sets these.
+	isUnsealed  bool          // the recovery key has opened the seal
+	checksRows  bool          // that seal also covers the rows
+	pinned      *pinnedStream // nil for a directory
+	sealWarning string        // see checkVgroupFiles
+	harmless    []string      // damage that loses no data
 }
 
 // visitor receives a frame and the totals of its vgroup so far.
@@ -70,9 +74,6 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	}
 	if err = t.chooseNewest(s); err == nil {
 		err = s.readContents()
-	}
-	if err == nil && sel.manifestSum != nil && !s.hasManifest(sel.manifestSum) {
-		err = fmt.Errorf("%s has changed since its seal was checked", from)
 	}
 	if err != nil {
 		s.close()
@@ -111,9 +112,15 @@ func (t *Tool) chooseNewest(s *source) error {
 // files, and thus their damage.
 func (s *source) gapAdvice() string {
 	advice := "To fill the gaps, restore another backup with --merge."
+	flags := "--merge"
+	if s.isUnsealed {
+		flags = "--recovery-key FILE --merge"
+		advice = "To fill the gaps, restore another backup with --merge and --recovery-key. " +
+			"Without the key, this backup may yield more rows, but they may be forged."
+	}
 	for _, other := range s.others {
 		if other.parent() != s.dir.parent() {
-			advice += fmt.Sprintf("\nAnother host has its own copy: tnode restore --merge %s", other)
+			advice += fmt.Sprintf("\nAnother host has its own copy: tnode restore %s %s", flags, other)
 		}
 	}
 	return advice
@@ -171,8 +178,7 @@ const maxManifestBytes = 32 << 20
 
 // readManifest reads the manifest of the backup in dir.
 func readManifest(dir location) (backup.Manifest, error) {
-	var b bytes.Buffer
-	err := copyRange(&b, dir.join(manifestName), 0, maxManifestBytes)
+	b, err := readFile(dir.join(manifestName))
 	if errors.Is(err, fs.ErrNotExist) {
 		if files, err := dir.readDir(); err == nil && len(files) == 0 {
 			return backup.Manifest{}, fmt.Errorf("%s is empty: if it is a share, mount it", dir)
@@ -184,7 +190,7 @@ func readManifest(dir location) (backup.Manifest, error) {
 	if err != nil {
 		return backup.Manifest{}, fmt.Errorf("open backup: %w", err)
 	}
-	manifest, err := backup.DecodeManifest(b.Bytes())
+	manifest, err := backup.DecodeManifest(b)
 	if err != nil {
 		return manifest, fmt.Errorf("%s: %w", dir.join(manifestName), err)
 	}
@@ -217,6 +223,20 @@ func (s *source) walkFrames(visit visitor) error {
 }
 
 func (s *source) walkStream(visit visitor) error {
+	err := s.readStream(func(f backup.Frame, r *backup.Reader) error {
+		if s.pinned != nil {
+			return s.pinned.visit(f, r, visit)
+		}
+		return visit(f, r.Summary())
+	})
+	if err == nil && s.pinned != nil && len(s.pinned.frames) > 0 {
+		return errChanged
+	}
+	return err
+}
+
+// readStream visits all frames but the manifest, which it stores in s.
+func (s *source) readStream(visit func(backup.Frame, *backup.Reader) error) error {
 	for r, ended := backup.NewReader(s.stream), false; ; {
 		f, err := r.Next()
 		switch {
@@ -226,11 +246,13 @@ func (s *source) walkStream(visit visitor) error {
 			return fmt.Errorf("%w: the manifest is missing", backup.ErrTruncated)
 		case err != nil:
 			return err
+		case f.Kind == backup.KindManifest && s.pinned != nil: // s has the authenticated one
+			ended = true
 		case f.Kind == backup.KindManifest:
 			s.manifest, err = f.Manifest()
 			s.missing, ended = missingLines(s.manifest.Missing, s.selection), true
 		default:
-			err = visit(f, r.Summary())
+			err = visit(f, r)
 		}
 		if err != nil {
 			return err

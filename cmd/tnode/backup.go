@@ -39,12 +39,17 @@ func backupCommand() *cli.Command {
 		),
 		Subcommands: []*cli.Command{scheduleCommand(), backupJobCommand(), {
 			Name: "verify", Usage: "read a whole backup and verify its integrity", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
+			Flags: []cli.Flag{recoveryKeyFlag("it reveals changed files")},
 			Action: func(c *cli.Context) error {
 				from, err := onlyArgument(c)
 				if err != nil {
 					return err
 				}
-				return backups.New(nil, os.Stderr).Verify(from)
+				tool := backups.New(nil, os.Stderr)
+				if tool.RecoveryKey, err = givenRecoveryKey(c); err != nil {
+					return err
+				}
+				return tool.Verify(from)
 			},
 		}},
 		OnUsageError: hostUsage,
@@ -105,7 +110,7 @@ func restoreCommand() *cli.Command {
 				Name:  "users",
 				Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed",
 			},
-			recoveryKeyFlag("--users"),
+			recoveryKeyFlag("with it, changed files are skipped; on a terminal, --users asks for it"),
 			&cli.BoolFlag{Name: "without-key", Usage: "with --users, accept accounts that no recovery key authenticates"},
 			&cli.StringFlag{
 				Name:  "from",
@@ -143,6 +148,9 @@ func restoreCommand() *cli.Command {
 			defer cluster.Close()
 
 			tool := backups.New(cluster, os.Stderr)
+			if tool.RecoveryKey, err = givenRecoveryKey(c); err != nil {
+				return err
+			}
 			if c.Bool("users") {
 				return withExitCode(restoreUsers(c, tool, from))
 			}
@@ -154,18 +162,23 @@ func restoreCommand() *cli.Command {
 	}
 }
 
-func restoreUsers(c *cli.Context, tool *backups.Tool, from string) (err error) {
+func restoreUsers(c *cli.Context, tool *backups.Tool, from string) error {
 	if c.Bool("without-key") {
 		return tool.RestoreUsers(c.Context, from, "", nil)
 	}
+	return tool.RestoreUsers(c.Context, from, tool.RecoveryKey, func() (string, error) { return readRecoveryKey(c) })
+}
 
-	var key string
-	if c.IsSet("recovery-key") {
-		if key, err = readRecoveryKey(c); err != nil {
-			return err
-		}
+// givenRecoveryKey returns the key of --recovery-key, or "" without that flag.
+func givenRecoveryKey(c *cli.Context) (string, error) {
+	if !c.IsSet("recovery-key") {
+		return "", nil
 	}
-	return tool.RestoreUsers(c.Context, from, key, func() (string, error) { return readRecoveryKey(c) })
+	key, err := readRecoveryKey(c)
+	if err == nil && key == "" { // it would pass for no key
+		err = fmt.Errorf("read the recovery key: %s is empty", c.String("recovery-key"))
+	}
+	return key, err
 }
 
 // timeRange reads --from and --to. A flag that is not set gives the zero time.

@@ -58,7 +58,7 @@ func initCommand() *cli.Command {
 				Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; " +
 					"the hosts and all flags default to the saved ones",
 			},
-			recoveryKeyFlag("--from"),
+			recoveryKeyFlag("on a terminal, --from asks for it"),
 			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
 		}, setupFlags()...),
 		Action: initHost,

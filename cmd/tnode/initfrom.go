@@ -90,10 +90,10 @@ func readOrigin(c *cli.Context) (*backups.Origin, error) {
 		", ")))
 }
 
-func recoveryKeyFlag(user string) cli.Flag {
+func recoveryKeyFlag(effect string) cli.Flag {
 	return &cli.StringFlag{
 		Name:  "recovery-key",
-		Usage: "`FILE` with the key that tnode backup schedule has printed; on a terminal, " + user + " asks for it",
+		Usage: "`FILE` with the key that tnode backup schedule has printed; " + effect,
 	}
 }
 

@@ -41,6 +41,7 @@ func mixTools(t *testing.T, before, now string) {
 func mixSeals(t *testing.T, before, now string) {
 	c := newCluster(t, before)
 	c.must("CREATE USER anna PASS 'something'")
+	c.must("INSERT INTO d.t VALUES (NOW - 2d, 1)")
 	private, public, err := rebuild.NewKey()
 	vtest.Must(t, err)
 	key := filepath.Join(t.TempDir(), "key")
@@ -57,6 +58,20 @@ func mixSeals(t *testing.T, before, now string) {
 			if code != 0 || strings.Contains(out, "not bound") {
 				t.Errorf("host %s, tool %s: exit code %d: %s", h.BinDir, tool, code, out)
 			}
+		}
+
+		// Each tool continues the series of the other, as after an upgrade and a downgrade.
+		series := t.TempDir()
+		for _, tool := range []string{before, now, now, before, now} {
+			runIn(t, ".", filepath.Join(tool, "tnode"), "backup", "-h", h.HTTP, "--keep", "9", series)
+			runIn(t, ".", filepath.Join(before, "tnode"), "backup", "verify", series)
+			code, out := programs.Run(t, "", "tnode", "backup", "verify", "--recovery-key", key, series)
+			if code != 0 || strings.Contains(out, "rows are not authenticated") != (tool == before) {
+				t.Errorf("a series on host %s, tool %s: exit code %d: %s", h.BinDir, tool, code, out)
+			}
+		}
+		if marks, _ := filepath.Glob(filepath.Join(series, "*", "damaged")); len(marks) > 0 {
+			t.Errorf("intact backups are marked: %v", marks)
 		}
 	}
 }
