@@ -52,6 +52,10 @@ func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, ba
 		return err
 	}
 
+	if err := t.checkManifests(ctx, bases); err != nil {
+		return err
+	}
+
 	t.generation = nextGeneration(bases)
 	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.PartSummary, skippable bool, _ error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
@@ -65,7 +69,7 @@ func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, ba
 	if err := prune(dir, manifest.Parts); err != nil {
 		return err
 	}
-	if err := t.writeFile(dir, manifestName, func(to io.Writer) error { return t.writeManifest(ctx, to, manifest) }); err != nil {
+	if err := t.saveManifest(ctx, dir, manifest); err != nil {
 		return err
 	}
 	if t.verifySaved && len(manifest.Missing) == 0 {
@@ -231,7 +235,7 @@ const maxVgroupAttempts = 10
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
 func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir location, bases []location) (backup.PartSummary, error) {
-	base, err := openBase(bases, s.Group)
+	base, err := t.openBase(ctx, dir, bases, s.Group)
 	if err != nil {
 		return backup.PartSummary{}, err
 	}
@@ -246,6 +250,9 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir location, base
 		p, err := t.fetch(ctx, s, existing, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
 		if ctx.Err() != nil {
 			return p, context.Cause(ctx)
+		}
+		if errors.Is(err, errBadBase) {
+			base.finished = time.Time{} // the times of its files have proved unreliable
 		}
 		retriable := errors.Is(err, errTruncated) || errors.Is(err, errBadBase)
 		if try == maxVgroupAttempts || !retriable {

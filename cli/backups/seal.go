@@ -18,7 +18,7 @@ import (
 
 // The seal of a backup is a rebuild.State, encrypted with the recovery key. It is made last, and holds the hash
 // of the manifest. The manifest has the options of each database, and the hash of each vgroup's definitions.
-// Nothing authenticates the rows.
+// authentic.go extends that to the rows.
 //
 // Invariant: a seal is used only with its own manifest and vgroup files, or with a note that gives its date.
 
@@ -78,12 +78,14 @@ func (t *Tool) unseal(in *source, key string) (*rebuild.State, error) {
 
 // checkVgroupFiles fails if the manifest of s was copied from another backup, together with its seal. Rot never leaves a
 // file intact with another hash. An unreadable file may be rot or may hide such a copy, so it only sets s.sealWarning.
-// The reader of a stream makes its own check.
+// So does a changed file beside the sums that the manifest lists. The reader of a stream makes its own check.
 func (s *source) checkVgroupFiles(sealed time.Time) error {
 	for _, listed := range s.vgroups {
 		_, err := s.readListedVgroup(listed)
 		if errors.Is(err, errWrongBackup) {
-			return fmt.Errorf("%w, so the backup was altered: find out who can write to it%s", err, s.olderAdvice())
+			if _, sumsErr := s.readListedSums(listed); sumsErr != nil {
+				return fmt.Errorf("%w, so the backup was altered: find out who can write to it%s", err, s.olderAdvice())
+			}
 		}
 		if err != nil {
 			s.sealWarning = fmt.Sprintf("Warning: a damaged file hides whether the seal belongs to these rows. "+

@@ -314,7 +314,7 @@ func TestRebuildWithAnOlderManifest(t *testing.T) {
 	if _, outcome, _ := strings.Cut(out, "Restored: "); code != 1 || !strings.Contains(outcome, warning) {
 		t.Errorf("exit code %d: %s", code, out)
 	}
-	checkData(t, local, "SELECT n FROM plant.t", "[[1]]")
+	checkData(t, local, "SHOW plant.TABLES", "[]") // that seal does not cover the later row
 }
 
 // The command stores a schedule only after its first backup, which must have that schedule anyway.

@@ -51,7 +51,7 @@ type backupHandler struct {
 //	POST /api/v1/rebuild                        restores the rebuild.Records in the JSON body
 //	POST /api/v1/backup/done                    records a complete backup; one database per line
 //	GET  /api/v1/backup?database=a&database=b   lists the vgroups to back up, as JSON
-//	GET  /api/v1/backup?manifest=HASH           the same for all databases, with a seal for that manifest
+//	GET  /api/v1/backup?manifest=HASH           the same for all databases, with a seal and a MAC for that hash
 //	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
 //	POST /api/v1/restore/a[?overwrite&partial]  restores one frame of tables; with &site, those of a site
 func RegisterBackups(server *Server, auth *Authenticator, archiver Archiver, rebuilder Rebuilder, disk func() format.Disk) {

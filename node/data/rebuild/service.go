@@ -41,6 +41,10 @@ func (s *Service) Save(manifestSum []byte, newSchedule string) (*backup.Rebuild,
 	for i := range users {
 		users[i].Hash, users[i].FastHash = "", ""
 	}
+	saved.KeyID = keyID(key)
+	if len(manifestSum) > 0 {
+		saved.MAC = mac(key, manifestSum)
+	}
 
 	host, err := s.Offer()
 	if err != nil {
