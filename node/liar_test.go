@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -39,10 +40,16 @@ type liar struct {
 
 // takeOver starts a pair with the table d.t, and replaces its arbitrator. prepare changes the liar before it listens.
 func takeOver(t *testing.T, prepare func(*liar)) *liar {
-	l := &liar{Cluster: testhost.StartPair(t)}
-	l.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1", "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	l.AwaitHealthy()
-	awaitHosts(t, l.Arbitrator)
+	c := testhost.StartPair(t)
+	c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1", "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+	c.AwaitHealthy()
+	awaitHosts(t, c.Arbitrator)
+	return takeOverIn(t, c, prepare)
+}
+
+// takeOverIn is takeOver for a running cluster.
+func takeOverIn(t *testing.T, c *testhost.Cluster, prepare func(*liar)) *liar {
+	l := &liar{Cluster: c}
 	l.Arbitrator.Stop()
 
 	files, err := wal.DirFS(filepath.Join(l.Arbitrator.Dir, "data"))
@@ -50,7 +57,7 @@ func takeOver(t *testing.T, prepare func(*liar)) *liar {
 	store, err := arbitrator.OpenStore(files, arbitrator.StoreOptions())
 	vtest.Must(t, err)
 	vtest.Must(t, errors.Join(store.Begin(1), store.Log().Close()))
-	l.key, l.cluster = store.Key(), store.Records()[0].Cluster
+	l.key, l.cluster = store.Key(), c.Services(0).Cluster.View().Cluster.ID
 
 	cfg := peer.Config{Key: l.key, Keys: store, Lineage: store.Lineage(), Verify: func(id.Cluster, id.UUID, peer.Lineage) error {
 		if verdict := l.verdict.Load(); verdict != nil {
@@ -147,6 +154,12 @@ func TestArbitratorCannotCondemn(t *testing.T) {
 	l := takeOver(t, func(*liar) {})
 	links := l.hosts()
 
+	// A dnode that never joins is not connected, but it cannot have continued without the others.
+	l.Exec("CREATE DNODE '" + programs.LocalAddr(programs.FreePort(t)) + "'")
+	programs.Await(t, "both hosts know the third dnode", func() bool {
+		return len(l.Services(0).Cluster.View().Dnodes) == 3 && len(l.Services(1).Cluster.View().Dnodes) == 3
+	})
+
 	l.verdict.Store(new(peer.AbandonedPrefix + " on b"))
 	for _, k := range links {
 		l.Close(k.Remote)
@@ -159,6 +172,28 @@ func TestArbitratorCannotCondemn(t *testing.T) {
 	// Without the other host, the verdict may be true. The stale mark is the arbitrator's, which an operator can override.
 	l.Hosts[1].Stop()
 	l.Hosts[0].AwaitLog("found by the arbitrator: " + peer.AbandonedPrefix)
+}
+
+// A single host needs no witness, so it starts without the arbitrator's admission. It dials the arbitrator when a second host joins.
+func TestArbitratorCannotCondemnWhenFirstNeeded(t *testing.T) {
+	t.Parallel()
+	c := testhost.StartPair(t)
+	a := c.Hosts[0]
+	c.Exec("DROP DNODE 2")
+	programs.Await(t, "the cached View has no witness", func() bool {
+		v, err := record.LoadView(filepath.Join(a.Dir, "data"))
+		return err == nil && len(v.CurrentDnodes()) == 1 && !v.NeedsArbitrator()
+	})
+	c.Hosts[1].Stop()
+	a.Stop()
+	programs.AwaitServing(t, a.Start())
+
+	takeOverIn(t, c, func(l *liar) { l.verdict.Store(new("stale")) })
+	onA, b := programs.Dial(t, a), c.AddHost()
+	programs.Query(t, onA, "CREATE DNODE '"+b.Peer+"'")
+	b.Start()
+	a.AwaitLog("ignoring the arbitrator's report of a stale data directory")
+	programs.Query(t, onA, "CREATE DATABASE d REPLICA 1")
 }
 
 func TestArbitratorCannotEndTermsOrFillTheLog(t *testing.T) {

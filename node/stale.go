@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -11,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/verdict"
 )
 
 // A stale data directory is an outdated one, such as one restored from a disk image, or one whose disk has
@@ -26,113 +26,58 @@ import (
 //	       has rejected it                                             │
 //	                 start with a directory that is marked as stale ───┘
 //
-// onRejected only queues a rejection, and the goroutine of Run makes the transition. The network's
-// other callbacks (receive, onLinkChange and verify) are here too, because they detect stale
-// directories or keep a stale host out of Raft.
+// Package verdict decides whether a rejection counts. onRejected only queues one that does, and the goroutine
+// of Run makes the transition. The network's other callbacks (receive, onLinkChange and verify) are here too,
+// because they detect stale directories or keep a stale host out of Raft.
+
+// sharedJudge lets the goroutines of the network and the host use one verdict.Judge.
+type sharedJudge struct {
+	sync.Mutex
+	verdict.Judge
+}
+
+// onView is called with each View of the host.
+func (n *Node) onView(v *meta.View) {
+	_, recovered := n.record.Recovery()
+
+	n.judge.Lock()
+	defer n.judge.Unlock()
+	n.judge.Observe(v, recovered)
+}
+
+// onAdmitted is called when a peer accepts this directory.
+func (n *Node) onAdmitted(by peer.Remote) {
+	n.judge.Lock()
+	defer n.judge.Unlock()
+	n.judge.Admit(n.host.View(), by)
+}
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
-// the first rejection is needed. view is the host's current one.
-func (n *Node) onRejected(view *meta.View, by peer.Remote, cause peer.StaleCause, why string) {
-	if n.record.IgnoresRejection(by.UUID) {
-		return
-	}
+// the first rejection is needed.
+func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
+	x := verdict.Verdict{By: by, Cause: cause, Overridden: n.record.IgnoresRejection(by.UUID), Self: n.host.Self(), Connected: n.host.Others()}
+	n.judge.Lock()
+	decision := n.judge.Decide(n.host.View(), x)
+	n.judge.Unlock()
 
-	// A replaced arbitrator stays a peer until it confirms its retirement, which a hostile one never does.
-	if view.HasReplaced(by.UUID) {
+	if decision == verdict.Refuted {
+		n.ignoredOnce.Do(func() {
+			n.log.Error("ignoring the arbitrator's report of a stale data directory, because this process was admitted earlier "+
+				"or has served without an arbitrator; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
+		})
+	}
+	if decision != verdict.Stop {
 		return
 	}
 
 	r := staleRejection{cause: cause, reason: "found by the arbitrator: " + why, arbitrator: by.UUID}
-	switch {
-	case by.Role == peer.Member:
+	if by.Role == peer.Member {
 		r = staleRejection{cause: cause, reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
-	case n.refutes(by.UUID, cause):
-		n.ignoredOnce.Do(func() {
-			n.log.Error("ignoring the arbitrator's report of a stale data directory, because this process was admitted earlier; "+
-				"replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
-		})
-		return
 	}
-
 	select {
 	case n.rejections <- r:
 	default:
 	}
-}
-
-// onAdmitted is called when a peer accepts this directory.
-func (n *Node) onAdmitted(view *meta.View, by peer.Remote) {
-	if by.Role == peer.Arbitrator {
-		n.admissions.add(view, by.UUID)
-	}
-}
-
-// admissions records which arbitrators have yet to judge this process. The zero value is ready, and is safe for concurrent use.
-//
-// One arbitrator's admission cannot speak for another: a spare that was reverted with the hosts has forgotten as much as they have.
-//
-// Invariant: after the first admission, only a directory that has been the arbitrator or the spare ever since can be awaited.
-// The status shows such a directory as offline. A hostile arbitrator therefore cannot look healthy with one directory,
-// and save the verdict of another for later.
-type admissions struct {
-	mu      sync.Mutex
-	awaited []id.UUID // nil until the first admission; after that it only shrinks
-}
-
-// add records that an arbitrator has accepted this process. view is the host's current one.
-func (a *admissions) add(view *meta.View, arbitrator id.UUID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-
-	if a.awaited == nil {
-		a.awaited = []id.UUID{view.Arbitrator.UUID, view.Spare.UUID}
-	}
-	a.awaited = slices.DeleteFunc(a.awaited, func(u id.UUID) bool { return u == arbitrator })
-}
-
-// follow stops awaiting each directory that the view no longer lists as the arbitrator or the spare, until ctx ends.
-func (a *admissions) follow(ctx context.Context, view func() *meta.View, watch func() <-chan struct{}) error {
-	for {
-		changed := watch()
-		v := view()
-
-		a.mu.Lock()
-		a.awaited = slices.DeleteFunc(a.awaited, func(u id.UUID) bool { return u != v.Arbitrator.UUID && u != v.Spare.UUID })
-		a.mu.Unlock()
-
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		}
-	}
-}
-
-// awaits reports whether this process is still starting, as far as that arbitrator is concerned.
-func (a *admissions) awaits(arbitrator id.UUID) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.awaited == nil || slices.Contains(a.awaited, arbitrator)
-}
-
-// refutes reports whether this host knows that an arbitrator's rejection is false. That keeps an arbitrator
-// from stopping hosts that serve.
-//
-// At a start the rejection counts, even if the other host is connected: both may have been reverted, and
-// the arbitrator is then the only machine that remembers their later state.
-func (n *Node) refutes(arbitrator id.UUID, cause peer.StaleCause) bool {
-	if n.admissions.awaits(arbitrator) {
-		return false
-	}
-
-	// A directory can be replaced only while no process uses it.
-	if cause != peer.Abandoned {
-		return true
-	}
-
-	// A host that has continued without this one would reject it. A single host has no such evidence.
-	others := len(n.host.View().CurrentDnodes()) - 1
-	return others > 0 && len(n.host.Others()) == others
 }
 
 // staleRejection is a peer's claim that this directory is stale.
@@ -222,7 +167,7 @@ func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
 	} else {
-		n.onAdmitted(n.host.View(), r)
+		n.onAdmitted(r)
 	}
 	n.gossip.OnLinkChange(r, s)
 	if !n.isStale() {

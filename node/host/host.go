@@ -62,6 +62,8 @@ type Config struct {
 	// FillReport sets the fields of a report that describe the machine: its disk, DiskPressure,
 	// Quota, Scrub, Findings and the last fields of Health. It must not block. If it is nil, they stay zero.
 	FillReport func(r *plan.Report)
+	// OnView, if not nil, receives the cached View and each newer one, possibly in several goroutines at once. It must not block.
+	OnView func(v *meta.View)
 	// Balance holds this host's load balancing settings.
 	Balance plan.BalanceConfig
 	// ClusterName is the name of a cluster that this host bootstraps. It may be empty.
@@ -261,12 +263,16 @@ func New(cfg Config, rec *record.Record, net Net, groups Groups, open func(Spec)
 	if err != nil {
 		log.Warn("cached view is unusable; it will be fetched from another member", "err", err)
 	}
+	if cfg.OnView == nil {
+		cfg.OnView = func(*meta.View) {}
+	}
 	h := &Host{
 		cfg: cfg, self: rec.Identity().UUID, record: rec, net: net, groups: groups, open: open, log: log,
 		wakeReconcile: loop.NewWaker(), wakeReport: loop.NewWaker(), started: make(chan struct{}),
 		diverged: make(chan *consensus.DivergedError, 1), watermarks: watermark.Open(cfg.DataDir, log),
 	}
 	h.view.Store(v)
+	h.cfg.OnView(v)
 	h.meters.Store(new(map[id.Group]meter))
 	h.readiness.step(func(Readiness) Readiness { return h.initialReadiness() })
 	h.handlers.init()

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/node/host/verdict"
 )
 
 // This file chooses the peers that the network stays connected to, and the addresses at which it
@@ -84,12 +85,7 @@ func (h *Host) Addrs(d meta.Dnode) []string {
 }
 
 // applyPeers sets the peers that the network stays connected to. They are all other data hosts, or
-// the seeds if there is no View yet. The arbitrator, with its spare, is a peer in three cases:
-//
-//   - It is a member of a group.
-//   - The cluster secret is being rotated, so it must learn the new one.
-//   - tnode recover was run on this host. While this host is connected, the arbitrator permits no
-//     other host to recover (R35 in docs/internals/quorum.md).
+// the seeds if there is no View yet. verdict.Dials says whether the arbitrator and its spare are peers too.
 func (h *Host) applyPeers(v *meta.View) {
 	var peers []peer.Peer
 	if seeds := h.seeds.Load(); seeds != nil && v.Cluster.ID == 0 {
@@ -102,7 +98,6 @@ func (h *Host) applyPeers(v *meta.View) {
 	}
 
 	_, recovered := h.record.Recovery()
-	rotatingSecret := v.Cluster.Former != peer.Secret{}
 	add := func(u id.UUID, endPoint string) {
 		if !u.IsZero() && endPoint != "" && !slices.ContainsFunc(peers, func(p peer.Peer) bool { return p.UUID == u }) {
 			peers = append(peers, peer.Peer{
@@ -115,7 +110,7 @@ func (h *Host) applyPeers(v *meta.View) {
 		}
 	}
 
-	if recovered || v.NeedsArbitrator() || rotatingSecret {
+	if verdict.Dials(v, recovered) {
 		add(v.Arbitrator.UUID, v.Arbitrator.EndPoint)
 		add(v.Spare.UUID, v.Spare.EndPoint)
 	}

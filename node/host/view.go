@@ -40,6 +40,7 @@ func (h *Host) adopt(v *meta.View) {
 	}
 	h.viewMu.Unlock()
 	if newer {
+		h.cfg.OnView(v)
 		h.viewChanged.Notify()
 		h.serveWith(v)
 		h.wakeReconcile.Wake()

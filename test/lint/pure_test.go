@@ -12,7 +12,10 @@ import (
 
 // pure lists the packages that have no side effects. They produce the same output for the same
 // input, on every host and in the simulation.
-var pure = []string{"consensus/core", "balance", "internal/lease", "vnode/block", "vnode/op", "mnode/meta", "mnode/command", "mnode/plan", "node/query/expr"}
+var pure = []string{
+	"consensus/core", "balance", "internal/lease", "vnode/block", "vnode/op", "mnode/meta", "mnode/command", "mnode/plan",
+	"node/host/verdict", "node/query/expr",
+}
 
 // impureImports lists the packages, with their subpackages, that a pure package must not import.
 var impureImports = []string{"context", "sync", "sync/atomic", "log/slog", "os", "net"}
