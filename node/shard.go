@@ -39,6 +39,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	if err != nil {
 		return nil, err // not a nil *Vnode in an interface
 	}
+	n.handback.Opened(s.Group, v)
 	return v, nil
 }
 

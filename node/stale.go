@@ -55,7 +55,10 @@ func (n *Node) onAdmitted(by peer.Remote) {
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.
 func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
-	x := verdict.Verdict{By: by, Cause: cause, Overridden: n.record.IgnoresRejection(by.UUID), Self: n.host.Self(), Connected: n.host.Others()}
+	x := verdict.Verdict{
+		By: by, Cause: cause, Overridden: n.record.IgnoresRejection(by.UUID),
+		Self: n.host.Self(), Connected: n.host.Others(),
+	}
 	n.judge.Lock()
 	decision := n.judge.Decide(n.host.View(), x)
 	n.judge.Unlock()
@@ -63,7 +66,8 @@ func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
 	if decision == verdict.Refuted {
 		n.ignoredOnce.Do(func() {
 			n.log.Error("ignoring the arbitrator's report of a stale data directory, because this process was admitted earlier "+
-				"or has served without an arbitrator; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
+				"or has served without an arbitrator; replace the arbitrator if you do not control it",
+				"arbitrator", by.UUID.Short(), "reason", why)
 		})
 	}
 	if decision != verdict.Stop {
@@ -101,7 +105,7 @@ func (n *Node) markStale(r staleRejection) {
 		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
-	n.components.stopOnly("gossip", "host", "groups")
+	n.components.stopOnly("gossip", "hand-back", "host", "groups")
 }
 
 // refuseClients makes the host answer all clients with the reason for r.
