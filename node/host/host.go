@@ -263,16 +263,13 @@ func New(cfg Config, rec *record.Record, net Net, groups Groups, open func(Spec)
 	if err != nil {
 		log.Warn("cached view is unusable; it will be fetched from another member", "err", err)
 	}
-	if cfg.OnView == nil {
-		cfg.OnView = func(*meta.View) {}
-	}
 	h := &Host{
 		cfg: cfg, self: rec.Identity().UUID, record: rec, net: net, groups: groups, open: open, log: log,
 		wakeReconcile: loop.NewWaker(), wakeReport: loop.NewWaker(), started: make(chan struct{}),
 		diverged: make(chan *consensus.DivergedError, 1), watermarks: watermark.Open(cfg.DataDir, log),
 	}
 	h.view.Store(v)
-	h.cfg.OnView(v)
+	h.announceView(v)
 	h.meters.Store(new(map[id.Group]meter))
 	h.readiness.step(func(Readiness) Readiness { return h.initialReadiness() })
 	h.handlers.init()

@@ -40,10 +40,16 @@ func (h *Host) adopt(v *meta.View) {
 	}
 	h.viewMu.Unlock()
 	if newer {
-		h.cfg.OnView(v)
+		h.announceView(v)
 		h.viewChanged.Notify()
 		h.serveWith(v)
 		h.wakeReconcile.Wake()
+	}
+}
+
+func (h *Host) announceView(v *meta.View) {
+	if h.cfg.OnView != nil {
+		h.cfg.OnView(v)
 	}
 }
 
