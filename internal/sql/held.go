@@ -1,8 +1,14 @@
 package sql
 
+import (
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+)
+
 // This file has the two rules for statements with HELD_AVG, which holds each value until the next one:
 //
-//   - A stream states the limit, after which a series has ended. A wrong guess would invent summaries.
+//   - It states the limit, after which a series has ended. A wrong guess would invent values.
 //   - WHERE tests no value. A row that it removes would not end the previous value, but prolong it.
 //
 // Release 0.4.0 had neither rule. MakeHeldExplicit restates its streams so that they keep both rules and their meaning.
@@ -11,8 +17,8 @@ package sql
 // HeldAvg is the name of the function HELD_AVG.
 const HeldAvg = "held_avg"
 
-// DefaultHoldLimit is the limit of a HELD_AVG that states none. A value that is sent once a year has no gap.
-var DefaultHoldLimit = Duration{N: 366, Unit: 'd'}
+// impliedHoldLimit is the limit of a HELD_AVG that states none, in a stored stream or in the fragment of an older host.
+var impliedHoldLimit = Duration{N: 366, Unit: 'd'}
 
 // HeldCall returns e if it is a call of HELD_AVG with arguments, and otherwise nil.
 func HeldCall(e Expr) *Call {
@@ -22,6 +28,29 @@ func HeldCall(e Expr) *Call {
 	return nil
 }
 
+// CheckHoldLimit refuses a call of HELD_AVG or PREV_HELD that states no limit.
+func CheckHoldLimit(c *Call) error {
+	holds := c.Name == HeldAvg || c.Name == "prev_held"
+	if !holds || len(c.Args) != 1 {
+		return nil
+	}
+	return errorf(errcode.Invalid, "Invalid parameters: %[1]s needs a limit: how long a working device may be silent. "+
+		"A series that has ended still counts for that long, and a longer silence becomes a gap. "+
+		"If all devices are polled, allow a few missed polls, as in %[1]s(%[2]s, 1h). "+
+		"If some send only changes, allow their longest time without a change, as in %[1]s(%[2]s, 30d). "+
+		"See tnode help data/rollups", strings.ToUpper(c.Name), Brief(c.Args[0]))
+}
+
+// addImpliedLimit gives e a limit if it is a HELD_AVG without one, and reports whether it was.
+func addImpliedLimit(e Expr) bool {
+	c := HeldCall(e)
+	if c == nil || len(c.Args) > 1 {
+		return false
+	}
+	c.Args = append(c.Args, impliedHoldLimit)
+	return true
+}
+
 // CheckHeldCondition refuses a condition of WHERE that tests a column for which isValue is true, except within
 // IS NOT NULL. That test says that the other rows have no reading, so it is right to hold the previous one.
 func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) (err error) {
@@ -29,7 +58,7 @@ func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) (err error) {
 		if r, ok := e.(*Ref); ok && isValue(r) {
 			err = UnsupportedUse("HELD_AVG with a condition on the column "+r.Name+" in WHERE",
 				"the previous value would be held through the excluded time. "+
-					"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0)) / HELD_AVG(kw > 5). "+
+					"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0), 1h) / HELD_AVG(kw > 5, 1h). "+
 					"A stream stores both means, and the query divides them. "+
 					"To skip bad readings, and hold the last good one, write WHERE IF(quality = 'good', kw, NULL) IS NOT NULL")
 		}
@@ -48,11 +77,9 @@ func (s *CreateStream) MakeHeldExplicit() {
 			continue
 		}
 		s.Query.Where = restated(s.Query.Where)
-		if len(c.Args) > 1 {
+		if !addImpliedLimit(c) {
 			continue
 		}
-
-		c.Args = append(c.Args, DefaultHoldLimit)
 		if _, isStar := c.Args[0].(*Star); !isStar {
 			s.Query.Items[i].Alias = item.Name() // otherwise the name would follow the new text
 		}

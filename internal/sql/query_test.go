@@ -135,3 +135,11 @@ func TestUnsupportedIsNotASyntaxError(t *testing.T) {
 		}
 	}
 }
+
+// During an upgrade, the coordinator may be a host that sends no limit.
+func TestFragmentGetsHoldLimit(t *testing.T) {
+	got := mustParseFragment(t, "SELECT held_avg(v), held_avg(w, 1h) FROM t").String()
+	if want := "SELECT held_avg(v, 366d), held_avg(w, 1h) FROM t"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -64,8 +64,8 @@ func TestColumns(t *testing.T) {
 		{"AVG(*), MAX(*), LAST(*)", "up__avg DOUBLE, up BOOL, _end TIMESTAMP, _n INT", "up__avg=avg(up__avg) up=last(up) _n_up__avg=count(up__avg)"},
 		{"AVG(*), LAST(*)", "up BOOL, _end TIMESTAMP, _n INT", "up=last(up) _n_up=count(up)"},
 		{"MAX(*), HELD_AVG(*, 1d)", "v INT, up BOOL", "v=held_avg(v, 1d) v__max=max(v) v__last=last(v) up__avg=held_avg(up, 1d) up=last(up) _n_v=count(v) _n_up=count(up)"},
-		{"HELD_AVG(*)", "v DOUBLE, _end TIMESTAMP, _n INT", "v=avg(v) _n_v=count(v)"},
-		{"HELD_AVG(v > 1) x", "v INT", "x=held_avg(v > 1) x__last=last(v > 1) _n_v=count(v)"},
+		{"HELD_AVG(*, 1d)", "v DOUBLE, _end TIMESTAMP, _n INT", "v=avg(v) _n_v=count(v)"},
+		{"HELD_AVG(v > 1, 1d) x", "v INT", "x=held_avg(v > 1, 1d) x__last=last(v > 1) _n_v=count(v)"},
 		{"TWA(v) x", "v INT, w INT", "x=twa(v) x_prev_ts=prev_ts(v) _n_v=count(v)"},
 	} {
 		var got []string

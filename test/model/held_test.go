@@ -189,7 +189,7 @@ func (r *heldRun) compare(query string, firstDay int, clauses string, summarize 
 
 func (r *heldRun) checkQuery() {
 	r.T.Helper()
-	r.compare("SELECT tbname, CAST(_wstart AS BIGINT), HELD_AVG(v) FROM d.m", r.random.IntN(heldDays),
+	r.compare("SELECT tbname, CAST(_wstart AS BIGINT), HELD_AVG(v, 366d) FROM d.m", r.random.IntN(heldDays),
 		"PARTITION BY tbname INTERVAL(24h)", meanOf)
 }
 

@@ -296,20 +296,21 @@ var sections = []struct {
 			aggregate:   bindLeastSquares,
 			Description: "The regression line, as a text. The values lie at start, start + step and so on.",
 			Example:     "SELECT LEASTSQUARES(litres, 0, 1) FROM well"},
-		{Name: sql.HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
+		{Name: sql.HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit")},
 			aggregate: bindHeldAvg,
-			Description: "The mean over time, if each value is held until the next one, until now, or for `limit` (366d). " +
+			Description: "The mean over time, if each value is held until the next one, until now, or for `limit`. " +
+				"Choose the longest time for which a working device is silent. " +
 				"For a condition, that is the share of the time in which it was true. " +
 				"It starts from the last value before the time range, " +
 				"and INTERVAL also yields the windows without rows in which a value is held. " +
-				"WHERE may test the time, tags and IS NOT NULL, but no value. A stream requires `limit`. " +
+				"WHERE may test the time, tags and IS NOT NULL, but no value. " +
 				"`*` stands for each number and boolean. A super table needs PARTITION BY tbname. TDengine lacks this function.",
-			Example: "SELECT _wstart, HELD_AVG(mark = 'low') FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
-		{Name: "prev_held", Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
+			Example: "SELECT _wstart, HELD_AVG(mark = 'low', 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
+		{Name: "prev_held", Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit")},
 			aggregate: bindPreviousHeld,
 			Description: "The earlier value that HELD_AVG holds at the start of the window. It is NULL if a value lies exactly " +
 				"at the start, or if none is held. TDengine lacks this function.",
-			Example: "SELECT _wstart, PREV_HELD(depth) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
+			Example: "SELECT _wstart, PREV_HELD(depth, 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
 		{Name: "twa", Interpolates: true, params: params{numberX}, aggregate: bindTWA,
 			Description: "The time-weighted average. With INTERVAL, values are interpolated at the bounds of the window.",
 			Example:     "SELECT TWA(depth) FROM well"},

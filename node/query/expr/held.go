@@ -17,9 +17,9 @@ import (
 // lead and the tail (exec/hold.go).
 
 // HoldLimit returns how long a call of HELD_AVG holds a value, in the unit of p. The result is not positive
-// if the call's second argument is invalid.
+// if the call's second argument is missing or invalid.
 func HoldLimit(c *sql.Call, p sql.Precision) int64 {
-	d := sql.DefaultHoldLimit
+	var d sql.Duration
 	if len(c.Args) > 1 {
 		d, _ = c.Args[1].(sql.Duration)
 	}

@@ -145,6 +145,7 @@ func (r *resolver) addItem(item sql.Item) {
 	c, ok := item.Expr.(*sql.Call)
 	if ok && c.Name == sql.HeldAvg && len(c.Args) > 0 {
 		if star, isStar := c.Args[0].(*sql.Star); isStar {
+			r.err = cmp.Or(r.err, sql.CheckHoldLimit(c))
 			r.addHeldAvgs(c, star)
 			return
 		}
@@ -250,6 +251,9 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 				}
 			}
 		case *sql.Call:
+			if err := sql.CheckHoldLimit(e); err != nil {
+				return r.fail(err)
+			}
 			if len(e.Args) == 0 && (e.Name == "tbname" || e.Name[0] == '_') {
 				return r.name(&sql.Ref{Name: e.Name, Pos: e.Pos}, in)
 			}

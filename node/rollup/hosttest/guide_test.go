@@ -139,12 +139,12 @@ func TestAdviceForConditionOnValue(t *testing.T) {
 		p.write(day, fmt.Sprintf(`m kw=%d,quality="good"`, kw))
 	}
 	day := fmt.Sprintf(" _ts >= %d AND _ts < %d PARTITION BY tbname", p.at(0), p.at(1))
-	wrong := "SELECT HELD_AVG(kw) FROM plant.m WHERE kw > 5 AND" + day
+	wrong := "SELECT HELD_AVG(kw, 30d) FROM plant.m WHERE kw > 5 AND" + day
 	p.CheckCells("SELECT "+adviceOf(t, p.Client, wrong, `HELD_AVG\(IF.*?/ HELD_AVG\(.*?\)`)+" FROM plant.m WHERE"+day, "30")
 
 	p.write(0.125, `m kw=9999,quality="bad"`)
 	skip := adviceOf(t, p.Client, wrong, "WHERE IF.*NOT NULL")
-	p.CheckCells("SELECT HELD_AVG(kw) FROM plant.m "+skip+" AND"+day, "15.5")
+	p.CheckCells("SELECT HELD_AVG(kw, 30d) FROM plant.m "+skip+" AND"+day, "15.5")
 	p.createStream("HELD_AVG(*, 1d)", skip)
 	p.expect("kw", 0, 1, "15.5")
 

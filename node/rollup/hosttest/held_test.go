@@ -79,7 +79,7 @@ func TestExampleOfPackageComment(t *testing.T) {
 
 	p.expire(tuesday)
 	p.write(wednesday+0.5, "m flow=14")
-	p.AwaitCells(fmt.Sprintf("SELECT HELD_AVG(flow) FROM plant.m WHERE _ts >= %d AND _ts < %d PARTITION BY tbname",
+	p.AwaitCells(fmt.Sprintf("SELECT HELD_AVG(flow, 366d) FROM plant.m WHERE _ts >= %d AND _ts < %d PARTITION BY tbname",
 		p.at(wednesday), p.at(thursday)), "26")
 	expectTable(2)
 }
