@@ -151,7 +151,7 @@ func TestReportBeforeAndAfterExpiry(t *testing.T) {
 			}
 		}
 	}
-	check("SQL on raw rows", r.sql("SELECT 240 * HELD_AVG(running), 240 * HELD_AVG(kw) FROM plant.pumps", "DIFF(kwh, 1) AS step FROM plant.pumps WHERE kwh > 0"))
+	check("SQL on raw rows", r.sql("SELECT 240 * HELD_AVG(running, 2d), 240 * HELD_AVG(kw, 2d) FROM plant.pumps", "DIFF(kwh, 1) AS step FROM plant.pumps WHERE kwh > 0"))
 	for _, keep := range []string{"3650d", "6d", "2d"} {
 		programs.Query(t, r.cluster.Client, "ALTER DATABASE plant KEEP "+keep)
 		check("SQL with KEEP "+keep, r.sql("SELECT SUM(running__avg), SUM(kw) FROM history.pumps", "DIFF(kwh__last, 1) AS step FROM history.pumps WHERE kwh__last > 0"))

@@ -95,3 +95,31 @@ func TestWallDisplayAfterSilence(t *testing.T) {
 	p.expect(".values", "222")
 	programs.Await(t, "the page is no longer grey", func() bool { return p.text(".outdated") == "" })
 }
+
+// A meter has last sent 60 kW, 200 days ago.
+func TestTrendsEndWithHoldTime(t *testing.T) {
+	t.Parallel()
+	c := startWith(t, "CREATE DATABASE plant")
+	writeLines(t, c, "plant", fmt.Sprint("meters,meter=dead kw=60 ", time.Now().Add(-200*day).UnixMilli(), "\nmeters,meter=new kw=20"))
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	p.expect("main", "Is it serving?")
+
+	p.follow("db", "plant", "table", "meters", "field", "kw", "last", "7d")
+	p.expect("main", "holds the last value for up to 30d")
+	p.expectLines("meter=new")
+	if got := p.csv("kw"); strings.Contains(got, "dead") {
+		t.Errorf("the dead meter has means:\n%s", got)
+	}
+
+	p.press("1y")
+	p.expect(".u-legend", "60 (200 days ago)")
+	if p.peak(0.5) == 0 || p.peak(0.7) > 0 {
+		t.Error("the value must be held for 30 days, and no longer")
+	}
+	p.captureBoth("hold-time", ".u-over")
+
+	p.MustElement("[aria-label='Hold time']").MustSelect("366d")
+	p.expect(".u-legend", "60 (held 200 days)")
+	p.MustReload()
+	p.expect("main", "for up to 366d", "60 (held 200 days)")
+}

@@ -127,7 +127,7 @@ class Layer {
    * Returns {statement, points}, where points maps each table to its windows (segments.js). counter is an entry of
    * view.counters, or undefined. The statement also selects the tags, for a user who copies it.
    */
-  async windows(series, { range, interval, counter }, tags) {
+  async windows(series, { range, interval, hold, counter }, tags) {
     const { source } = this;
     const needsNames = this.windowMs > 0 || await this.#hasManyTables();
     let input = `${source.from}\n${where(this.#overlaps(range), this.#filtered(), needsNames && this.#rowsOf(series), counter && this.#present())}`;
@@ -137,7 +137,7 @@ class Layer {
       input = `(SELECT ${[`${change} AS _change`, 'tbname AS _table', ...source.tagColumns].join(', ')} FROM ${input}\nPARTITION BY tbname)`;
       if (!counter.period) input += '\nWHERE _change >= 0';
     }
-    const aggregates = this.#aggregates(counter);
+    const aggregates = this.#aggregates(counter, hold);
     const items = Object.entries(aggregates).map(([name, sql]) => `${sql} AS ${name}`);
     const keys = [counter ? '_table' : 'tbname', ...tags.filter((name) => source.hasTag(name)).map((name) => source.tag(name))].join(', ');
     const statement = `SELECT _wstart AS time, _wend, ${items.join(', ')},
@@ -163,7 +163,7 @@ class Layer {
   }
 
   /** Returns the SQL for the results of a window, by name. */
-  #aggregates(counter) {
+  #aggregates(counter, hold) {
     if (counter?.period) return { increase: 'SUM(GREATEST(_change, 0))', least: 'MIN(_change)', samples: 'COUNT(_change)' };
     const [mean, min, max, last] = ['mean', 'min', 'max', 'last'].map((role) => {
       const column = counter ? '_change' : quoteName(this.columns[role]);
@@ -172,7 +172,7 @@ class Layer {
     const others = { minimum: `MIN(${min})`, maximum: `MAX(${max})`, samples: `COUNT(${mean})`, latest: `LAST(${last})` };
     if (this.kind === 'text') return others;
     if (counter) return { mean: 'SUM(_change * _elapsed) / SUM(_elapsed)', ...others };
-    if (this.source.holdsValues && !this.source.isSummary && this.windowMs === 0) return { mean: `HELD_AVG(${quoteName(this.columns.mean)})`, ...others };
+    if (this.source.holdsValues && !this.source.isSummary && this.windowMs === 0) return { mean: `HELD_AVG(${quoteName(this.columns.mean)}, ${hold.sql})`, ...others };
     if (this.columns.count) others.samples = `SUM(NVL2(${mean}, IFNULL(${quoteName(this.columns.count)}, 1), 0))`; // a restored result may have no count
     return { mean: `AVG(${mean})`, ...others };
   }

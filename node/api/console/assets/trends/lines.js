@@ -20,7 +20,7 @@ const maxBars = 4000;
 
 /**
  * Returns {lines, tags, truncated, statements, summaries, failure, newest, fallen} for a request, which is {field, filters, counter, range,
- * interval, now}. A line is a series with segments, silenceMs and holds, and tags are those in the labels. summaries are the layers that were
+ * interval, hold, now}. A line is a series with segments, silenceMs and holds, and tags are those in the labels. summaries are the layers that were
  * used besides the raw rows, as {layer, until}. newest is the time of the newest value, and is set only if none is in the range.
  * failure is that of layersOf. fallen lists the starts of the bars in which a counter has decreased.
  */
@@ -28,10 +28,10 @@ export async function loadLines(source, request, signal) {
   const { field, counter, now } = request;
   const period = counter?.period;
   const range = period ? wholePeriods(request.range, period) : request.range;
-  const holds = source.holdsValues && !counter;
+  const holdMs = source.holdsValues && !counter ? request.hold.ms : 0;
   const { layers: all, failure } = await layersOf(source, request, signal);
   const layers = all.filter((layer) => !period || layer.windowMs <= period.ms);
-  const found = await findSeries(layers, range, holds);
+  const found = await findSeries(layers, range, holdMs);
   const tags = labelTags(found.slice(0, maxLines));
   const series = labelled(found.slice(0, maxLines), tags);
   const chart = { tags, truncated: found.length > maxLines, statements: [], summaries: [], failure };
@@ -45,9 +45,9 @@ export async function loadLines(source, request, signal) {
   for (const layer of source.kind(field) === 'text' ? layers : []) await readShares(layer, series, drawn);
   for (const s of series) {
     if (period) addIncrease(s, s.prior, period);
-    s.segments = period ? s.points : segmentsOf(s, drawn, holds);
+    s.segments = period ? s.points : segmentsOf(s, drawn, holdMs);
     s.silenceMs = silenceAt(s, drawn.to);
-    s.holds = holds;
+    s.holds = s.silenceMs < holdMs;
   }
   if (!series.some((s) => s.first)) chart.newest = await newestTime(layers);
   chart.fallen = series.flatMap((s) => s.points.filter((point) => point.hasFallen).map((point) => point.time));
@@ -55,9 +55,10 @@ export async function loadLines(source, request, signal) {
 }
 
 /** Returns more than maxLines series, or all. Those with a value in the range precede those that only hold an older one. */
-async function findSeries(layers, range, holds) {
+async function findSeries(layers, range, holdMs) {
   const searches = layers.map((layer) => () => layer.seriesIn(range));
-  if (holds) searches.push(...layers.map((layer) => () => layer.lastBefore(range.from)));
+  const heldIn = async (layer) => (await layer.lastBefore(range.from)).filter(({ time }) => time + holdMs > range.from);
+  if (holdMs > 0) searches.push(...layers.map((layer) => () => heldIn(layer)));
   const found = new Map();
   for (const search of searches) {
     if (found.size > maxLines) break;

@@ -10,7 +10,7 @@ import { note, notice } from '../widgets.js';
 import { Panel } from './panel.js';
 import { Picker } from './picker.js';
 import { listTables, naturalOrder, openSource, serverTime } from './source.js';
-import { fixedRange, lastNight, parseView, recentRanges, tableKey, viewHash, windowFor } from './view.js';
+import { fixedRange, holdTimes, lastNight, parseView, recentRanges, tableKey, viewHash, windowFor } from './view.js';
 
 const minPauseMs = 2000;
 const maxPauseMs = 60000;
@@ -134,11 +134,12 @@ export function trendsPage(root, signal) {
     showPanels(failures);
     interval = fittingInterval();
     update(caption, note(`Lines show the mean of each ${interval.label}, and shading the minimum and the maximum. `,
-      'A faint part holds the last value: it was unchanged, or its sender was down. ',
+      `A faint part holds the last value for up to ${view.hold}: it was unchanged, or its sender was down. `,
       html('span.mouse', null, 'Drag over a chart to zoom.')));
+    const hold = { sql: view.hold, ms: holdTimes.get(view.hold) };
     for (const panel of panels.values()) panel.setRange(range);
     for (const panel of panels.values()) {
-      if (!requestSignal.aborted) await panel.load(selectionOf(panel.source), { range, interval, now }, requestSignal);
+      if (!requestSignal.aborted) await panel.load(selectionOf(panel.source), { range, interval, hold, now }, requestSignal);
     }
   }
 
@@ -172,7 +173,7 @@ function nextStep(view, source) {
   return [html('h2', null, `Choose a ${source.fieldNoun}`), note('Each one gets a chart. Then narrow it down by tag values and time.')];
 }
 
-/** Returns the controls of the time range as {element, show(view)}. shownRange returns the range of the charts, if it is known. */
+/** Returns the controls of the time range and the hold time as {element, show(view)}. shownRange returns the range of the charts, if it is known. */
 function rangeToolbar(change, shownRange) {
   const setFixed = (range) => range && change({ range, live: false });
   const recent = [...recentRanges.keys()].map((last) => html('button', { onclick: () => change({ range: { last } }) }, last));
@@ -192,6 +193,8 @@ function rangeToolbar(change, shownRange) {
 
   const input = (label) => html('input', { type: 'datetime-local', step: 1, 'aria-label': label, onchange: debounce(applyInputs, typingDelayMs) });
   const inputs = [input('From'), input('To')];
+  const hold = html('select', { 'aria-label': 'Hold time', onchange: () => change({ hold: hold.value }) },
+    [...holdTimes.keys()].map((value) => html('option', { value }, value)));
   const problem = html('div', { role: 'status' });
   function applyInputs() {
     const range = fixedRange(...inputs.map(({ value }) => Date.parse(value)));
@@ -204,6 +207,7 @@ function rangeToolbar(change, shownRange) {
     for (const button of recent) button.ariaPressed = button.textContent === view.range.last;
     night.ariaPressed = JSON.stringify(view.range) === JSON.stringify(lastNight());
     live.ariaPressed = view.live;
+    hold.value = view.hold;
     const range = shownRange();
     if (!range || inputs.includes(document.activeElement)) return; // the user may be typing
     inputs[0].value = format.time(range.from).replace(' ', 'T');
@@ -215,7 +219,8 @@ function rangeToolbar(change, shownRange) {
     html('div.row', null, html('div.group', null, recent), night, live,
       html('div.group.actions', null,
         mover('‹', 'Earlier', -0.5, -0.5), mover('−', 'Zoom out', -0.5, 0.5), mover('+', 'Zoom in', 0.25, -0.25), mover('›', 'Later', 0.5, 0.5))),
-    html('div.row', null, inputs.map((field) => html('label', null, html('span.muted', null, field.ariaLabel), field)), html('span.muted', null, format.zone)),
+    html('div.row', null, inputs.map((field) => html('label', null, html('span.muted', null, field.ariaLabel), field)), html('span.muted', null, format.zone),
+      html('label.actions', { title: 'How long the last value of a silent device stays true' }, html('span.muted', null, 'Hold'), hold)),
     problem);
   return { element, show };
 }

@@ -67,13 +67,13 @@ export class Panel {
   }
 
   /** Loads and shows the field. It does not throw, and changes nothing once signal is aborted. */
-  async load(selection, { range, interval, now }, signal) {
+  async load(selection, { range, interval, hold, now }, signal) {
     const field = this.#field;
     this.#mode.value = selection.modes.get(field) || '';
     const counter = this.#kind === 'number' ? counters.get(this.#mode.value) : undefined;
     try {
       const filters = await this.source.filtersOf(field, selection.filters, signal);
-      const chart = await loadLines(this.source, { field, filters, counter, range, interval, now }, signal);
+      const chart = await loadLines(this.source, { field, filters, counter, range, interval, hold, now }, signal);
       const alarms = await loadAlarms(this.source, { field, range, tables: chart.lines.map((line) => line.table) }, signal)
         .catch((failure) => ({ limits: [], periods: [], failure }));
       const readableFilters = await this.source.readableFilters(filters, signal);

@@ -1,6 +1,6 @@
 // This module turns the windows of a series into what a chart draws. It does no I/O.
 //
-// There is one rule: a value applies until the next one. Where no regular sample confirms it, it is "held", and
+// There is one rule: a value applies until the next one, or until the hold time ends. Where no regular sample confirms it, it is "held", and
 // is drawn faintly. The rows cannot show whether such a value was unchanged, or its sender was down.
 //
 // A point is a window with a mean: {time, end, mean, min, max, last, count}. A segment is a point with values, or the time
@@ -48,16 +48,18 @@ export function addShares(points, text, changes, range) {
 }
 
 /**
- * Returns the segments of a series up to the end of the range. Without holds, the held ones are left out.
+ * Returns the segments of a series up to the end of the range. A value is held for at most holdMs, which may be 0.
  * An empty window does not make a value held by itself, because a window may be shorter than the sampling interval.
  */
-export function segmentsOf({ points: all, first, prior, samplingMs }, range, holds) {
+export function segmentsOf({ points: all, first, prior, samplingMs }, range, holdMs) {
+  const holds = holdMs > 0;
   const points = all.filter((point) => point.count > 0);
   const raw = points.filter((point) => !point.isSummary);
   const usualMs = Math.max(median(distances(raw)) / median(raw.map((point) => point.count)), samplingMs ?? 0);
   const confirmedMs = samplingMs !== undefined || !holds ? gapFactor * usualMs : 0;
   const segments = [];
-  function hold(value, since, until = range.to) {
+  function hold(value, since, next = range.to) {
+    const until = holds ? Math.min(next, since + holdMs) : next;
     const time = Math.max(since, range.from);
     if (until <= time) return;
     const segment = { time, end: until, mean: value, min: value, max: value, last: value, count: 0 };

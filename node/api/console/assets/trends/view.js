@@ -1,6 +1,6 @@
 // This module defines the view, which is everything that the trends page shows, and stores it in the URL:
 //
-//   #trends?db=plant&table=pumps&field=flow&field=starts&rate=starts&tag.pump=3&1.db=plant&1.table=tanks&1.field=level&last=6h&live=1
+//   #trends?db=plant&table=pumps&field=flow&field=starts&rate=starts&tag.pump=3&1.db=plant&1.table=tanks&1.field=level&last=6h&hold=7d&live=1
 //
 // A selection is a table with its chosen fields and tags. The view itself is the selection that the lists edit. It has
 // further ones in others, whose parameters start with their number.
@@ -22,6 +22,11 @@ export const recentRanges = new Map([
   ['5m', 5 * minute], ['1h', hour], ['6h', 6 * hour], ['24h', day], ['7d', 7 * day], ['30d', 30 * day], ['1y', 365 * day], ['10y', 3653 * day],
 ]);
 const defaultRange = '1h';
+
+/** The choices for how long the last value of a silent series stays true, by their SQL. */
+export const holdTimes = new Map([['1h', hour], ['1d', day], ['7d', 7 * day], ['30d', 30 * day], ['366d', 366 * day]]);
+const defaultHold = '30d';
+
 const minRangeMs = 20;
 const latestTime = Date.UTC(2262, 0); // nanosecond timestamps end in April of that year
 const nightStartHour = 18;
@@ -70,11 +75,11 @@ export const tableKey = ({ database, table }) => JSON.stringify([database, table
 
 /** Returns the view in which the lists edit this table. All charts stay. */
 export function selectTable(view, database, table) {
-  const { others, range, live, ...current } = view;
+  const { others, range, hold, live, ...current } = view;
   const all = [...others, current].filter((selection) => selection.fields.length > 0);
   const empty = { database, table, fields: [], modes: new Map(), filters: new Map() };
   const chosen = all.find((selection) => tableKey(selection) === tableKey(empty)) ?? empty;
-  return { ...chosen, others: all.filter((selection) => selection !== chosen), range, live };
+  return { ...chosen, others: all.filter((selection) => selection !== chosen), range, hold, live };
 }
 
 /** modes maps a field to a key of counters, and filters a tag to its chosen values. */
@@ -94,7 +99,7 @@ function parseSelection(params, prefix, fieldLimit) {
 /** Returns the number of charts that can be added to these selections. */
 export const chartsLeft = (selections) => maxFields - selections.flatMap((selection) => selection.fields).length;
 
-/** Returns the view of a URL's hash. Its range is {last}, a key of recentRanges, or {from, to}. */
+/** Returns the view of a URL's hash. Its range is {last}, a key of recentRanges, or {from, to}. Its hold is a key of holdTimes. */
 export function parseView(hash) {
   const params = new URLSearchParams(hash.replace(/^[^?]*/, ''));
   const selections = [parseSelection(params, '', maxFields)];
@@ -108,12 +113,13 @@ export function parseView(hash) {
     ...selections[0],
     others: selections.slice(1),
     range: fixedRange(Date.parse(params.get('from')), Date.parse(params.get('to'))) ?? { last },
+    hold: holdTimes.has(params.get('hold')) ? params.get('hold') : defaultHold,
     live: params.has('live'),
   };
 }
 
 /** Returns the hash of a view. Only database and table are required. */
-export function viewHash({ others = [], range, live, ...current }) {
+export function viewHash({ others = [], range, hold = defaultHold, live, ...current }) {
   const params = new URLSearchParams();
   [current, ...others].forEach(({ database, table, fields = [], modes, filters = [] }, n) => {
     if (!table) return;
@@ -132,6 +138,7 @@ export function viewHash({ others = [], range, live, ...current }) {
     params.set('from', new Date(range.from).toISOString());
     params.set('to', new Date(range.to).toISOString());
   }
+  if (hold !== defaultHold) params.set('hold', hold);
   if (live) params.set('live', 1);
   return `#trends?${params.toString().replaceAll('%3A', ':')}`;
 }
