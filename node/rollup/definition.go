@@ -35,6 +35,8 @@ type definition struct {
 
 	heldStar *sql.Call // the item HELD_AVG(*), which functions lists as AVG; nil without one
 	holds    bool      // an item is HELD_AVG
+
+	isNew bool // see chain.isNew
 }
 
 // An interpolation is a call of TWA or ELAPSED, whose result depends on the nearest value on each side
@@ -88,7 +90,7 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 // separateStars moves the items such as AVG(*) from the query to d.functions.
 func (d *definition) separateStars() error {
 	items := d.Query.Items
-	hasAvg := false
+	hasAvgStar := false
 	// The statement belongs to the caller, so the items are removed from a copy.
 	d.CreateStream = new(*d.CreateStream)
 	d.Query = new(*d.Query)
@@ -104,7 +106,7 @@ func (d *definition) separateStars() error {
 		case i < 0 || item.Alias != "":
 			d.Query.Items = append(d.Query.Items, item)
 		case starFunctions[i] == "avg":
-			hasAvg = true
+			hasAvgStar = true
 			d.functions = slices.Insert(d.functions, 0, "avg")
 		default:
 			d.functions = append(d.functions, starFunctions[i])
@@ -113,7 +115,7 @@ func (d *definition) separateStars() error {
 
 	switch {
 	case d.heldStar == nil:
-	case hasAvg:
+	case hasAvgStar:
 		return sql.UnsupportedInStream("AVG(*) beside HELD_AVG(*)", "both write the column with the name of the field; choose one")
 	case expr.HoldLimit(d.heldStar, d.precision) <= 0: // the planner sees no call until the source has a field
 		return invalid("the limit of HELD_AVG must be a duration of fixed length, such as 30d")
@@ -124,9 +126,13 @@ func (d *definition) separateStars() error {
 // holdsFields reports whether the means of the fields of a source are HELD_AVG. HELD_AVG(*) stands for AVG(*)
 // in a summary, whose windows weigh the same, and for remote write, whose series end with their last sample.
 func (d *definition) holdsFields(columns, tags []sql.Column) bool {
+	return d.heldStar != nil && !d.readsRemoteWrite(tags) && !fit.IsSummary(columns)
+}
+
+// readsRemoteWrite reports whether a source with these tags has the samples of Prometheus.
+func (d *definition) readsRemoteWrite(tags []sql.Column) bool {
 	hasLabels := len(tags) == 1 && tags[0].Type == sql.TypeJSON
-	isRemoteWrite := hasLabels && strings.HasPrefix(d.source.Name, fit.MetricsTable)
-	return d.heldStar != nil && !isRemoteWrite && !fit.IsSummary(columns)
+	return hasLabels && strings.HasPrefix(d.source.Name, fit.MetricsTable)
 }
 
 // longestHold returns the longest time for which a value of a source is held, or zero.

@@ -23,6 +23,9 @@
 // A vgroup without a record of a rollup marks all time. That covers CREATE STREAM, the successors of
 // a split, tnode recover, and a target that was replaced.
 //
+// A rollup may read the target of another one. It then weights the means (weights.go), and a rollup of db.* omits a
+// summary from which its results do not follow (chain.go).
+//
 // # An example
 //
 // A stream computes HELD_AVG(*, 10d) for each day. A pump sends flow=10 on Monday at 00:00, 30 at 12:00, and 50 on

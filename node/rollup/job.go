@@ -80,7 +80,9 @@ type stats struct {
 	Kept     int64     // results that it has not replaced, because of U2
 	LastPass time.Time // the end of the last successful pass
 	Err      string    // why the last pass failed; empty if it succeeded
+	Skipped  string    // why it omits a summary whose raw rows it does not read either; otherwise empty
 
+	skipped     []string  // all summaries that it omits (chain.go)
 	behindSince time.Time // since when a pass has been running or has left a backlog; otherwise zero
 }
 
@@ -158,6 +160,8 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 	}
 
 	parts := map[string]*part{}
+	var skipped []string
+	var whySkipped string
 	for _, name := range j.sources() {
 		p := j.parts[name]
 		if p == nil {
@@ -173,8 +177,19 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 				j.targetsAt = time.Time{} // its target may have been dropped
 			}
 		}
-		failure = cmp.Or(failure, p.hidden, p.err)
+
+		failure = cmp.Or(failure, p.hidden)
+		omits, loses := j.omits(p)
+		if !omits {
+			failure = cmp.Or(failure, p.err)
+			continue
+		}
+		skipped = append(skipped, name)
+		if loses && whySkipped == "" {
+			whySkipped = sql.Truncate("it omits the summaries in "+p.err.Error(), maxErrorBytes)
+		}
 	}
+	j.updateStats(func(s *stats) { s.skipped, s.Skipped = skipped, whySkipped })
 
 	for name := range j.parts {
 		if parts[name] == nil {

@@ -2,6 +2,7 @@ package rollup
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -104,6 +105,7 @@ type jobKey struct {
 	history uint32
 	crashes int
 	owner   string
+	writers string // the IDs of the rollups that write its source, on which its weights depend
 }
 
 // Run starts and stops jobs until ctx ends.
@@ -148,7 +150,11 @@ func (s *Service) addJobs(
 			continue
 		}
 
-		key := jobKey{r.ID, v, v.LeaderTerm(), view.History.Number, view.Job(r.ID).Crashes, r.Owner}
+		var writers []uint64
+		for _, w := range writersOf(view, r.Source) {
+			writers = append(writers, w.ID)
+		}
+		key := jobKey{r.ID, v, v.LeaderTerm(), view.History.Number, view.Job(r.ID).Crashes, r.Owner, fmt.Sprint(writers)}
 		fence := op.Fence{Shard: shard, Shards: len(db.Groups)}
 		if s.shares[r.Owner] == nil {
 			s.shares[r.Owner] = make(chan struct{}, maxOwnerPasses)

@@ -87,6 +87,7 @@ func (p *progress) add(o progress) {
 	p.Kept += o.Kept
 	p.Omitted += o.Omitted
 	p.Err = cmp.Or(p.Err, o.Err)
+	p.Skipped = cmp.Or(p.Skipped, o.Skipped)
 	if o.LastPass.After(p.LastPass) {
 		p.LastPass = o.LastPass
 	}
@@ -101,6 +102,9 @@ func (j *job) progress() progress {
 	}
 
 	for _, name := range j.sources() {
+		if slices.Contains(p.skipped, name) {
+			continue
+		}
 		state, err := j.state(name)
 		if err != nil || state.ID == 0 || state.History != j.history {
 			return p
@@ -217,10 +221,11 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 			status = "waiting"
 		case p.Pending > 0:
 			status = "computing"
-		case p.Omitted > 0:
+		case p.Omitted > 0 || p.Skipped != "":
 			status = "partial"
 		}
 
+		p.Err = cmp.Or(p.Err, p.Skipped)
 		if p.Err != "" && r.Source.IsWildcard() && !user.MayRead(r.Source.Database, "", "") { // it would name a table
 			p.Err = "the owner may no longer read " + r.Source.String()
 		}
