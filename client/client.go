@@ -50,6 +50,9 @@ type Config struct {
 	// Stale lets a host that has no master answer queries from its own replicas. Such a result has a
 	// CompleteUntil, and may lack the rows that were acknowledged after that time.
 	Stale bool
+	// Import declares that the rows which the client writes are history. Alarms on values then do not warn of trips
+	// in them that are too late to be evaluated.
+	Import bool
 	// Dial, if not nil, is used instead of TCP to connect to a host, for example through a local
 	// socket.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)

@@ -45,6 +45,9 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	if c.config.Stale {
 		req.Header.Add("Prefer", "stale")
 	}
+	if c.config.Import {
+		req.Header.Add("Prefer", "import")
+	}
 
 	r := &response{host: host, body: http.NoBody, idleTimeout: idleTimeout, cancel: cancel}
 	r.watchdog = time.AfterFunc(forever, func() {

@@ -45,6 +45,37 @@ func TestTableCreatedDuringListingKeepsItsNotes(t *testing.T) {
 	}
 }
 
+// The pipe is interrupted for two days.
+func TestOverdueRowsOfPipe(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		age      time.Duration // of the row at its source
+		isResync bool
+		want     int
+	}{
+		"a backlog":               {want: 1},
+		"a resync":                {isResync: true},
+		"an import at the source": {age: 2 * day},
+	} {
+		a, b := newSites(t)
+		a.run(createSensor("x"))
+		if !c.isResync {
+			a.must(a.ship(b))
+		}
+		a.run(insertInto("x", float64(-c.age.Milliseconds()), 1, 1))
+		*a.Clock = a.Clock.Add(2 * day)
+		a.must(a.ship(b))
+		wantRowCount(t, b.Vnode, 1)
+
+		view, release, err := b.Vnode.View()
+		vtest.Must(t, err)
+		if got := view.OverdueRows([]*catalog.Table{view.Catalog().Table("x")}, 0); len(got) != c.want {
+			t.Errorf("%s: got the notes %+v, want %d", name, got, c.want)
+		}
+		release()
+	}
+}
+
 func listOf(tables ...*catalog.Table) func() []*catalog.Table {
 	return func() []*catalog.Table { return tables }
 }

@@ -216,6 +216,7 @@ func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, config clie
 	if err != nil {
 		return job, config, err
 	}
+	config.Import = true
 	job.Client, err = client.New(config)
 	return job, config, err
 }

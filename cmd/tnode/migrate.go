@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/migrate"
+	"github.com/tarbitrator/tarbitrator/client"
 )
 
 // This file defines the flags of tnode migrate. Package cli/migrate does the work.
@@ -52,7 +53,12 @@ func runMigrate(c *cli.Context) error {
 	if job.Source.Password, err = readPassword(c, "from-password", job.Source.User != "", "Password for InfluxDB: ", ""); err != nil {
 		return err
 	}
-	if job.Client, err = dial(c); err != nil {
+	config, err := checkedConfig(c)
+	if err != nil {
+		return err
+	}
+	config.Import = true
+	if job.Client, err = client.New(config); err != nil {
 		return err
 	}
 	defer job.Client.Close()

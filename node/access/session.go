@@ -24,6 +24,7 @@ type Session struct {
 	Token    bool           // authenticated by a token, which does not prove knowledge of the password
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 	Internal bool           // the host's own records, which do not count as arriving data
+	Import   bool           // the client has declared its rows to be history, with "Prefer: import"
 
 	// Login is the account as it was when the client's password or token was checked. It is nil for root on the
 	// Unix socket and for the host's own work, which need no password.

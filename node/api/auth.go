@@ -170,6 +170,7 @@ func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 // beginSession completes the session of r, whose authentication ended with err.
 func beginSession(r *http.Request, s access.Session, err error) (access.Session, error) {
 	s.Address = sessionAddress(r)
+	_, s.Import = Preference(r.Header, "import")
 	if err == nil {
 		err = beginRequest(r, s.User)
 	}

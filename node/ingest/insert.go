@@ -61,6 +61,7 @@ func (w *Writer) run(ctx context.Context, s access.Session, textBytes int, read 
 		work.rows.Memory = work.memory.Fork(ctx)
 		err := read(work)
 		if err == nil {
+			w.markImport(ctx, s, work)
 			err = w.writeAll(ctx, work)
 			w.recordStored(s, work)
 		}

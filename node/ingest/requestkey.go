@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -41,6 +42,17 @@ func (i *insertion) deriveIDs(ctx context.Context, attempt int) {
 		}
 		sum := sha256.Sum256(input)
 		i.batches[n].id = op.StatementID{Boot: binary.BigEndian.Uint64(sum[:]), Seq: binary.BigEndian.Uint64(sum[8:])}
+	}
+}
+
+// markImport gives the batches of an import the IDs by which a vgroup recognizes them.
+func (w *Writer) markImport(ctx context.Context, s access.Session, work *insertion) {
+	if !s.Import {
+		return
+	}
+	for n := range work.batches {
+		b := &work.batches[n]
+		b.id = w.idOf(ctx, b).AsImport()
 	}
 }
 

@@ -55,6 +55,8 @@ type applier struct {
 	// date (op.Dated), so that all vgroups record the same time. Otherwise these are zero.
 	date   op.Date
 	number uint64
+	// isImport says that its rows are history. See noteOverdue.
+	isImport bool
 }
 
 // Apply applies entries until the store's head (its rows in memory) is full or a digest is due.
@@ -117,6 +119,7 @@ func (a *applier) commit(weight int) {
 		s.catalogChanges.Add(1)
 	}
 	s.late.sweep(a.applied.HLCTime)
+	s.overdue.sweep(a.applied.HLCTime)
 	s.rollups.save(s.store)
 	if s.pipes.Used {
 		s.store.Set([]byte{catalog.KeyPipeState}, s.pipes.append(nil))
@@ -158,6 +161,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		pos := next
 		next += op.PositionCount(kind, body)
 		a.pos, a.date, a.number = pos, op.Date{}, 0
+		a.isImport = stmtID.IsImport()
 		hasPipeData = hasPipeData || a.state.pipes.HasOutgoing && op.HasPipeData(kind, body)
 		a.version = block.Version{HLCTime: a.header.First + hlc.Timestamp(i), Origin: a.header.Origin}
 

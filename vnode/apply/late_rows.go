@@ -15,6 +15,9 @@ import (
 // This file notes which tables have recently received late rows, so that alarms on values replay only those.
 // The marks of rollups and the day versions cannot tell that: they have times, but no tables.
 //
+// A row that is over a day late is overdue. Alarms do not evaluate it, but warn if it shows a trip. It gets a note of
+// a second kind, unless an import, a restore, an UNDELETE or a resync has written it.
+//
 // Every replica takes the notes, so they survive a failover. They are in memory only, and change no result of Apply.
 //
 // Invariant: each late row that was applied after lateRows.completeAfter lies in an Arrival of its table, whose
@@ -25,6 +28,8 @@ const (
 	LateAfter = time.Minute
 	// MaxLateness is the age up to which late rows are noted: a day, and an hour for the time until the notes are read.
 	MaxLateness = 25 * time.Hour
+	// overdueAfter is the age at which an arriving row is overdue.
+	overdueAfter = 24 * time.Hour
 
 	// arrivalLifetime is how long a note is kept at least. A reader needs it only for the time of a failover.
 	arrivalLifetime = 15 * time.Minute
@@ -157,6 +162,28 @@ func (a *applier) noteLateBlock(t *catalog.Table, h *block.Header, times []int64
 	a.noteLate(t, first, h.Last, late)
 }
 
+// overdueBefore returns the timestamp before which a row is overdue if it is written at a time.
+func (a *applier) overdueBefore(written hlc.Timestamp) int64 {
+	return a.state.cfg.Precision.Of(written.Time().Add(-overdueAfter))
+}
+
+// noteOverdue notes those rows of t from first to last that are older than before.
+func (a *applier) noteOverdue(t *catalog.Table, first, last, before int64) {
+	if first < before && !a.isImport {
+		a.state.overdue.add(t.ID, Arrival{At: a.arrivalTime(), Span: block.Range{From: first, To: min(last, before) + 1}})
+	}
+}
+
+// since returns the arrivals of a table after a time.
+func (l *lateRows) since(table catalog.ObjectID, after hlc.Timestamp) (arrivals []Arrival) {
+	for _, arrival := range l.tables[table] {
+		if arrival.At > after {
+			arrivals = append(arrivals, arrival)
+		}
+	}
+	return arrivals
+}
+
 // LateRows is the result of LiveView.LateRows.
 type LateRows struct {
 	Tables   []LateTable
@@ -183,11 +210,7 @@ func (v *LiveView) LateRows(list func() []*catalog.Table, after, revisedAfter hl
 	v.store.Lock()
 	result := LateRows{Complete: v.late.completeAfter <= after, Until: max(listedAt, v.late.completeAfter)}
 	for i, t := range tables {
-		for _, arrival := range v.late.tables[t.ID] {
-			if arrival.At > after {
-				arrivals[i] = append(arrivals[i], arrival)
-			}
-		}
+		arrivals[i] = v.late.since(t.ID, after)
 	}
 	v.store.Unlock()
 
@@ -218,4 +241,17 @@ func (v *LiveView) LateRows(list func() []*catalog.Table, after, revisedAfter hl
 		}
 	}
 	return result
+}
+
+// OverdueRows returns those of tables that have received overdue rows since after, which is exclusive. It sets only
+// their names and arrivals.
+func (v *LiveView) OverdueRows(tables []*catalog.Table, after hlc.Timestamp) (found []LateTable) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	for _, t := range tables {
+		if arrivals := v.overdue.since(t.ID, after); len(arrivals) > 0 {
+			found = append(found, LateTable{Name: t.Name, Arrivals: arrivals})
+		}
+	}
+	return found
 }

@@ -96,6 +96,12 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 		if err := a.putPiped(tables[0], &b); err != nil {
 			return Outcome{}, err
 		}
+
+		// Rows that were already overdue at their source may be an import.
+		isResync := b.Path[0] >= op.ResyncPathFlag
+		if !isResync && b.Header.First >= a.overdueBefore(b.Oldest()) {
+			a.noteOverdue(tables[0], b.Header.First, b.Header.Last, a.overdueBefore(a.version.HLCTime))
+		}
 	}
 	if blocks.Err() != nil {
 		return Outcome{}, blocks.Err()

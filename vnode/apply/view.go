@@ -51,6 +51,7 @@ type LiveView struct {
 	pipes   PipeState // the state of replication to other clusters
 	rollups rollups   // the changes that rollups have yet to compute, and their fencing tokens
 	late    lateRows  // which tables have recently received late rows
+	overdue lateRows  // the same for overdue rows; only its arrivals are used
 }
 
 // Config returns the settings that the state was loaded with.

@@ -34,6 +34,17 @@ type StatementID struct {
 // IsZero reports whether the statement has no id.
 func (i StatementID) IsZero() bool { return i == StatementID{} }
 
+// importBoot is the Boot of the statements of an import. The mark changes no result of Apply.
+const importBoot = 0x696d706f_72740001
+
+// AsImport returns the ID that stands for i in an import. Boot is random, so the sums of two processes do not meet.
+func (i StatementID) AsImport() StatementID {
+	return StatementID{Boot: importBoot, Seq: i.Boot + i.Seq}
+}
+
+// IsImport reports whether AsImport has made i.
+func (i StatementID) IsImport() bool { return i.Boot == importBoot }
+
 // Statement is an operation that is applied atomically.
 type Statement struct {
 	ID StatementID
