@@ -11,9 +11,10 @@
 //	 2. It feeds the rows and the history of each series to a pure state machine (replay.go, machine.go).
 //	 3. It asks the vnodes which series have received older rows. Each of those has a debt: the pass replays it again,
 //	    from its oldest late row (late.go). If the notes of a vnode are incomplete, all its series owe a whole day.
-//	 4. It finds the series in which an alarm may miss a fault, and which make it partial (partial.go).
-//	 5. It compares the resulting events with the history (track.go), and writes the difference (history.go), preceded
+//	 4. It compares the resulting events with the history (track.go), and writes the difference (history.go), preceded
 //	    by the alerts for it (outbox.go). Package notify sends those.
+//	 5. It finds the series in which an alarm may miss a fault, and which make it partial (partial.go, overdue.go, apart.go).
+//	    It warns of them (warning.go). This step comes last, so that its failure stops no alert.
 //
 // A FOR that no row has confirmed waits for the usual lateness of its series (sender.go).
 //
@@ -66,7 +67,8 @@
 //   - A3. A watcher's memory is only a cache. After a failover or an error, the history says which series are raised,
 //     the rows say since when a condition has held, and the table uptime says from when on rows may have left a debt.
 //   - A4. An alert is durable before its event is, and stays until its target has accepted it. It may be repeated.
-//   - A5. An alarm that cannot be evaluated raises VALUE_ALARM_FAILING. No other state of it concerns the cluster.
+//   - A5. An alarm that cannot be evaluated, or cannot see a trip, raises VALUE_ALARM_FAILING. No other state of it
+//     concerns the cluster.
 //
 // invariants_test.go checks A1 to A4 without a host. TestAlarmHistory in test/model checks A1 and A3 through failovers.
 // docs/internals/decisions/0070-value-alarms.md has the reasons.

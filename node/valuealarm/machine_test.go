@@ -40,6 +40,13 @@ func TestMachine(t *testing.T) {
 		"unknown clears nothing":   {from: state{raised, 10}, levels: "110 -1"},
 		"CLEAR lasts until a row":  {levels: "110 97 150 97", recorded: []state{{retired, 120}}, want: "raised 110, retired 120, raised 150"},
 
+		"UNDELETE in the deadband": {
+			levels: "110 97 120 88 170 88", recorded: []state{{raised, 110}, {gone, 160}}, want: "raised 110, gone 160, raised 161",
+		},
+		"UNDELETE of old rows":    {timing: delayed, from: state{gone, 60}, levels: "50 88", want: "raised 61"},
+		"a new row is no return":  {from: state{gone, 60}, levels: "110 88"},
+		"a good row is no return": {from: state{gone, 60}, levels: "50 40"},
+
 		"silence":                 {timing: silent, levels: "90 1 110 1 180 1", want: "raised 140, cleared 180"},
 		"CLEAR before it is due":  {timing: silent, levels: "110 1", recorded: []state{{retired, 120}}, want: "retired 120"},
 		"silence continues":       {timing: silent, from: state{raised, 50}, levels: "20 1"},

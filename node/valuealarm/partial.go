@@ -26,9 +26,40 @@ const (
 	seePartialRules = "; see tnode help reference/value-alarms#partial-rules"
 )
 
+// A cause is a reason for which an alarm may miss a fault.
+type cause struct {
+	title                string // identifies its warning
+	fact, effect, remedy string
+}
+
+// The causes. Only fieldMissing sends no warning, because a table may well hold different kinds of devices.
+var (
+	clockAhead = cause{
+		title:  "rows from the future",
+		fact:   "rows are over a minute in the future",
+		effect: "and raise no alarm until their time has come",
+		remedy: "correct the clock or time zone of the sender, and then export and delete those rows, which would mix with the new ones",
+	}
+	tripOverdue = cause{
+		title:  "rows over a day late",
+		fact:   "a trip has arrived over a day late",
+		effect: "and is missing from the alerts and the history",
+		remedy: "look at the older rows of those series in Trends, and correct the connection or the clock of the sender",
+	}
+	fieldsApart = cause{
+		title:  "fields in different series",
+		fact:   "the fields of the rule are apart",
+		effect: "and no series has all that WHEN needs, so it can never hold",
+		remedy: "make the collector send those fields with the same tags, or give each field an alarm of its own",
+	}
+	fieldMissing = cause{fact: "some fields of the rule have no value", effect: "so it may miss a fault there"}
+
+	causes = []cause{clockAhead, tripOverdue, fieldsApart, fieldMissing}
+)
+
 // blindSpots describes the series in which an alarm may miss a fault. The zero value means that there are none.
 type blindSpots struct {
-	Series int    // their number
+	Series int    // their number; a series with an overdue trip may count twice
 	Future int    // how many of them have rows from the future
 	Reason string // names the causes, the first series and the remedy
 }
@@ -37,10 +68,12 @@ type blindSpots struct {
 type tally struct {
 	count    int
 	examples []*series
+	newestAt instant // the time of their newest row
 }
 
 func (t *tally) add(s *series) {
 	t.count++
+	t.newestAt = max(t.newestAt, s.lastRowAt)
 	i, _ := slices.BinarySearchFunc(t.examples, s, func(a, b *series) int { return strings.Compare(a.name, b.name) })
 	t.examples = slices.Insert(t.examples, i, s)
 	t.examples = t.examples[:min(len(t.examples), maxExamples)]
@@ -59,12 +92,15 @@ func (t *tally) describe(r *reader) string {
 	return fmt.Sprintf("%d series (%s)", t.count, strings.Join(labels, "; "))
 }
 
-// findBlindSpots returns the blind spots of each rule, by name.
-func (p *pass) findBlindSpots(ctx context.Context) (map[string]blindSpots, error) {
+// findBlindSpots returns the blind spots of each rule, by name, and updates the warnings.
+func (p *pass) findBlindSpots(ctx context.Context) (_ map[string]blindSpots, err error) {
+	defer alloc.Recover(&err)
 	future, err := p.reader.futureValues(ctx, p.reader.series)
 	if err != nil {
 		return nil, err
 	}
+	err = p.examineOverdue(ctx) // the other series and causes still count after its error
+
 	incomplete := map[string]*series{}
 	for child, s := range p.reader.series {
 		if s.lastRowAt != 0 && slices.ContainsFunc(s.values, sql.Value.IsNull) {
@@ -72,38 +108,44 @@ func (p *pass) findBlindSpots(ctx context.Context) (map[string]blindSpots, error
 		}
 	}
 
+	isAhead := func(u *rule, s *series) bool { return future[s.name] != nil && u.readsAny(future[s.name]) }
 	ahead := p.reader.tally(p.rules, future, (*rule).readsAny)
 	lacking := p.reader.tally(p.rules, incomplete, func(u *rule, s *series) bool {
-		isCounted := future[s.name] != nil && u.readsAny(future[s.name])
-		return !isCounted && u.lacksSome(s) && !p.isRetired(u, s)
+		return !isAhead(u, s) && u.lacksSome(s) && !p.isRetired(u, s)
 	})
+	missed := p.tallyMissed()
 
 	spots := map[string]blindSpots{}
-	for name := range p.rules {
-		spots[name] = p.reader.describeBlindSpots(ahead[name], lacking[name])
+	for name, u := range p.rules {
+		tallies := map[cause]tally{clockAhead: ahead[name], tripOverdue: missed[name], fieldMissing: lacking[name]}
+		if lacking[name].count > 0 && p.hasFieldsApart(u) {
+			tallies[fieldsApart], tallies[fieldMissing] = lacking[name], tally{}
+		}
+		spots[name] = p.reader.describeBlindSpots(tallies)
+		p.warn(u, tallies)
 	}
-	return spots, nil
+	return spots, err
 }
 
-// describeBlindSpots describes the series that have rows from the future, and those that lack a field.
-func (r *reader) describeBlindSpots(ahead, lacking tally) blindSpots {
+// describeBlindSpots describes the series of each cause.
+func (r *reader) describeBlindSpots(tallies map[cause]tally) blindSpots {
+	spots := blindSpots{Future: tallies[clockAhead].count}
 	var reasons []string
-	if ahead.count > 0 {
-		reasons = append(reasons, "rows are over a minute in the future in "+ahead.describe(r)+
-			", and raise no alarm until their time has come: correct the clock or time zone of the sender, "+
-			"and then export and delete those rows, which would mix with the new ones")
+	for _, c := range causes {
+		if t := tallies[c]; t.count > 0 {
+			reason := c.fact + " in " + t.describe(r) + ", " + c.effect
+			if c.remedy != "" {
+				reason += ": " + c.remedy
+			}
+			reasons = append(reasons, reason)
+			spots.Series += t.count
+		}
 	}
-	if lacking.count > 0 {
-		reasons = append(reasons, "some fields of the rule have no value in "+lacking.describe(r)+", so it may miss a fault there")
+
+	if len(reasons) > 0 {
+		spots.Reason = sql.Truncate(strings.Join(reasons, "; "), reasonBytes-len(seePartialRules)) + seePartialRules
 	}
-	if len(reasons) == 0 {
-		return blindSpots{}
-	}
-	return blindSpots{
-		Series: ahead.count + lacking.count,
-		Future: ahead.count,
-		Reason: strings.Join(reasons, "; ") + seePartialRules,
-	}
+	return spots
 }
 
 // futureValues returns those of all series that have rows more than maxLead ahead, with only the values of those rows.
@@ -126,29 +168,38 @@ func (r *reader) futureValues(ctx context.Context, all map[string]*series) (map[
 // tally counts for each rule the candidates that match, unless their tags rule its condition out.
 func (r *reader) tally(rules map[string]*rule, candidates map[string]*series, matches func(*rule, *series) bool) map[string]tally {
 	tallies := map[string]tally{}
-	count := func(b *batch) error {
-		for name, u := range rules {
+	r.eachInScope(rules, candidates, matches, func(u *rule, s *series) {
+		t := tallies[u.alarm.Name]
+		t.add(s)
+		tallies[u.alarm.Name] = t
+	})
+	return tallies
+}
+
+// eachInScope visits each rule with the candidates that match, unless their tags rule its condition out.
+func (r *reader) eachInScope(
+	rules map[string]*rule, candidates map[string]*series, matches func(*rule, *series) bool, visit func(*rule, *series),
+) {
+	visitBatch := func(b *batch) error {
+		for _, u := range rules {
 			u.results = results{} // of the previous batch
-			t := tallies[name]
 			for row, s := range b.series {
 				if !matches(u, s) {
 					continue
 				}
 				if _, isOut := u.sample(b, row); !isOut {
-					t.add(s)
+					visit(u, s)
 				}
 			}
-			tallies[name] = t
 		}
 		return nil
 	}
 
 	b := r.newBatch()
 	for _, s := range candidates {
-		_ = b.add(s, count) // count does not fail
+		_ = b.add(s, visitBatch) // visitBatch does not fail
 	}
-	_ = b.flush(count)
-	return tallies
+	_ = b.flush(visitBatch)
 }
 
 // missingFields returns how many fields of u have no value in a series.

@@ -33,6 +33,7 @@ type rule struct {
 	reader       *reader
 	watchedSince instant // rows that were stored before this time give only the present state; see times.go
 
+	condition   sql.Expr // WHEN as it was written; nil for SILENT
 	when, until *expr.Expr
 	scope       *expr.Expr // the result of scopeOf, or nil
 	inputs      []int      // the indexes of its fields and tags in reader.inputs
@@ -56,7 +57,7 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &rule{alarm: a, reader: r, timed: -1}
+	u := &rule{alarm: a, reader: r, condition: q.When, timed: -1}
 	u.timing = timing{delay: q.For, silent: q.When == nil, appliesFrom: instantOf(a.Created)}
 	if a.Replaced {
 		u.timing.appliesFrom = storedAt(a)

@@ -68,14 +68,18 @@ type Service struct {
 	uptimes  *uptimeQueue
 
 	mu           sync.Mutex
-	failures     map[string]string     // why each alarm's last pass has failed, or ""; only for those that this host evaluates
-	spots        map[string]blindSpots // of those alarms
-	lastQueuedAt instant               // see uniqueNow
+	failures     map[string]string          // why each alarm's last pass has failed, or ""; only for those that this host evaluates
+	spots        map[string]blindSpots      // of those alarms
+	warnings     map[string][]alarm.Finding // of those alarms; unlike spots, they outlast a failed pass
+	lastQueuedAt instant                    // see uniqueNow
 }
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
 func New(c Config) *Service {
-	s := &Service{Config: c, uptimes: newUptimeQueue(), failures: map[string]string{}, spots: map[string]blindSpots{}}
+	s := &Service{
+		Config: c, uptimes: newUptimeQueue(),
+		failures: map[string]string{}, spots: map[string]blindSpots{}, warnings: map[string][]alarm.Finding{},
+	}
 	query.Handle(c.Engine, &sql.CreateAlarm{}, s.runCreate)
 	query.Handle(c.Engine, &sql.DropAlarm{}, s.runDrop)
 	query.Handle(c.Engine, &sql.ClearAlarm{}, s.runClear)
@@ -132,13 +136,7 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 	for name, alarms := range byTable {
 		d := cmp.Or(seen[name], &deliveries{})
 		kept[name] = d
-		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) {
-			w := &watcher{service: s, hasNotes: hasNotes, alarms: alarms, buckets: map[string]*buckets{}, deliveries: d}
-			for _, a := range alarms {
-				w.buckets[a.Name] = &buckets{}
-			}
-			w.run(ctx)
-		}
+		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) { newWatcher(s, alarms, hasNotes, d).run(ctx) }
 	}
 	return wanted, kept
 }
@@ -160,13 +158,21 @@ func (s *Service) report(a meta.Alarm, spots blindSpots, err error) {
 	}
 }
 
-// forget undoes report.
+// warn replaces the warnings of one alarm.
+func (s *Service) warn(a meta.Alarm, warnings []alarm.Finding) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.warnings[a.Name] = warnings
+}
+
+// forget undoes report and warn.
 func (s *Service) forget(alarms []meta.Alarm) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, a := range alarms {
 		delete(s.failures, a.Name)
 		delete(s.spots, a.Name)
+		delete(s.warnings, a.Name)
 	}
 }
 
@@ -191,12 +197,15 @@ func (s *Service) partialCounts() map[string]int {
 	return counts
 }
 
-// Findings returns the alarms that this host fails to evaluate (A5). It omits their errors, which may quote tables that
-// the reader of a finding must not see.
+// Findings returns the alarms that this host fails to evaluate, or that cannot see a trip (A5). It omits their errors,
+// which may quote tables that the reader of a finding must not see.
 func (s *Service) Findings() (found []alarm.Finding) {
-	failures := s.currentFailures()
-	for _, a := range s.Host.View().Alarms {
-		if failures[a.Name] != "" {
+	alarms := s.Host.View().Alarms
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, a := range alarms {
+		found = append(found, s.warnings[a.Name]...)
+		if s.failures[a.Name] != "" {
 			found = append(found, alarm.Finding{
 				Code:        alarm.ValueAlarmFailing,
 				Object:      "alarm " + a.Name,

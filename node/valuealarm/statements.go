@@ -162,7 +162,7 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 			return err
 		}
 		if ahead := r.tally(map[string]*rule{a.Name: u}, future, (*rule).readsAny)[a.Name]; ahead.count > 0 {
-			warnings = append(warnings, r.describeBlindSpots(ahead, tally{}).Reason)
+			warnings = append(warnings, r.describeBlindSpots(map[cause]tally{clockAhead: ahead}).Reason)
 		}
 		return nil
 	})

@@ -44,6 +44,10 @@ type watcher struct {
 	deliveries *deliveries
 	hurries    bool // the next pass should follow soon
 
+	overdue  map[string]arrival    // by child table, the overdue rows that no pass has examined yet
+	missed   map[missedKey]instant // when the overdue rows arrived that show a trip
+	warnings map[warningKey]warning
+
 	// The other fields are a cache, which load derives from the database alarm_log (A3).
 	table table
 
@@ -69,6 +73,17 @@ type watcher struct {
 	// replayedUpTo is the time before which all stored rows have been replayed. The table uptime keeps it for the next watcher.
 	// Invariant: after a pass, it is the minimum of notesReadAt and the aroseAfter of all debts.
 	replayedUpTo instant
+}
+
+func newWatcher(s *Service, alarms []meta.Alarm, hasNotes bool, d *deliveries) *watcher {
+	w := &watcher{
+		service: s, alarms: alarms, hasNotes: hasNotes, deliveries: d, buckets: map[string]*buckets{},
+		overdue: map[string]arrival{}, missed: map[missedKey]instant{}, warnings: map[warningKey]warning{},
+	}
+	for _, a := range alarms {
+		w.buckets[a.Name] = &buckets{}
+	}
+	return w
 }
 
 // deliveries is what this host has seen of the senders of a table. It outlasts a load and a change of the table's alarms,

@@ -62,3 +62,38 @@ func startFullTank(t *testing.T, fullFor time.Duration) *site {
 	s.AwaitCells(fmt.Sprint("SELECT MAX(CAST(checked AS BIGINT)) > ", forgotten, " FROM alarm_log.uptime"), "true")
 	return s
 }
+
+// The level 85 neither raises nor clears the alarm.
+func TestUndoWithinDeadband(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		age          time.Duration
+		remove, undo string
+	}{
+		"DELETE":             {time.Second, "DELETE FROM plant.t", "UNDELETE FROM plant.t"},
+		"DELETE of the trip": {time.Hour, "DELETE FROM plant.t WHERE ts > NOW - 90m", "UNDELETE FROM plant.t"},
+		"DELETE of old rows": {30 * time.Hour, "DELETE FROM plant.t", "UNDELETE FROM plant.t"},
+		"DROP":               {time.Hour, "DROP TABLE plant.t", "UNDROP TABLE plant.t"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startSite(t, 1)
+			at := s.began.Add(-c.age).UnixMilli()
+			s.Exec("CREATE STABLE plant.tanks (ts TIMESTAMP, level INT) TAGS (n INT)",
+				fmt.Sprintf("INSERT INTO plant.t USING plant.tanks TAGS (1) VALUES (%d - 1h, 40) (%[1]d, 99)", at))
+			s.create("full ON plant.tanks WHEN level > 90 UNTIL level < 80")
+			s.Exec(fmt.Sprintf("INSERT INTO plant.t VALUES (%d + 1a, 85)", at))
+			s.awaitPass()
+
+			s.Exec(c.remove)
+			s.AwaitCells("SELECT LAST(state) FROM alarm_log.history", "gone")
+			s.Exec(c.undo)
+			s.AwaitCells("SELECT LAST(state) FROM alarm_log.outbox", "raised")
+			s.restart()
+			s.awaitPass()
+			s.expectActive("t, n=1")
+
+			s.Exec("INSERT INTO plant.t VALUES (NOW, 70)")
+			s.AwaitCells("SELECT state FROM alarm_log.outbox ORDER BY ts", "raised gone raised cleared")
+		})
+	}
+}
