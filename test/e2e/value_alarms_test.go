@@ -302,12 +302,14 @@ func TestValueAlarms(t *testing.T) {
 		t.Errorf("got %d alerts:\n%s", n, all)
 	}
 
-	// Only an alarm that cannot be evaluated concerns the cluster.
+	// Only an alarm that cannot be evaluated, or cannot see a trip, concerns the cluster.
 	if alarms := programs.ActiveAlarms(t, s.Client); strings.Contains(alarms, "tripped") {
 		t.Errorf("the cluster has the alarms %s", alarms)
 	}
 	s.query("ALTER STABLE plant.pumps DROP COLUMN flow")
-	await(t, "the alarm", func() bool { return strings.Contains(programs.ActiveAlarms(t, s.Client), "VALUE_ALARM_FAILING") })
+	await(t, "the alarm", func() bool { // the row from the future has raised the same code for other objects
+		return slices.Contains(programs.Column(t, s.query("SHOW ALARMS"), "object"), "alarm runs_dry")
+	})
 	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW ALARM RULES"), "status")), "[partial partial failing ready]")
 	s.write(aged("pumps,area=north,pump=4 running=t,flow=0.25", 31*time.Second))
 	s.awaitAlert("raised: runs_dry", "flow=0.25")

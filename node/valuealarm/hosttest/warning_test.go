@@ -74,10 +74,12 @@ func TestWarningOutlastsRowsFromFuture(t *testing.T) {
 	s := startSite(t, 1)
 	s.write("tanks,tank=north level=10")
 	s.create("full ON plant.tanks WHEN level > 90")
-	s.write(fmt.Sprint("tanks,tank=north level=10 ", time.Now().Add(time.Minute+12*time.Second).UnixMilli()))
-	for _, status := range []string{"partial", "ready"} {
-		programs.Await(t, "the rule is "+status, func() bool { return s.Column("SHOW ALARM RULES", "status")[0] == status })
-	}
+	status := func() string { return s.Column("SHOW ALARM RULES", "status")[0] }
+	programs.Await(t, "the rule is partial", func() bool {
+		s.write(fmt.Sprint("tanks,tank=north level=10 ", time.Now().Add(65*time.Second).UnixMilli()))
+		return status() == "partial"
+	})
+	programs.Await(t, "the rule is ready", func() bool { return status() == "ready" })
 	s.expectWarnings("alarm full (rows from the future): 1 series (tank=north)")
 }
 
