@@ -1,11 +1,10 @@
 #!/bin/sh
-# Runs after the files are removed. Only dpkg --purge deletes the program's data;
-# rpm has no such step.
+# Runs after the files are removed. Only dpkg passes "purge". Even that keeps the data, because
+# package managers purge without a question, and clusters may still depend on these votes.
 set -e
 if [ "$1" = purge ]; then
-	dir=/var/lib/tarbitrator
-	if mountpoint -q $dir; then find $dir -mindepth 1 -delete; else rm -rf $dir; fi
 	rm -f /etc/systemd/system/*.wants/tarbitratord.*
+	echo "tarbitrator: its votes and secret keys remain. To delete them permanently, empty /var/lib/tarbitrator."
 fi
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload

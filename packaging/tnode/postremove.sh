@@ -1,14 +1,11 @@
 #!/bin/sh
-# Runs after the files are removed. Only dpkg --purge deletes the program's data;
-# rpm has no such step.
+# Runs after the files are removed. Only dpkg passes "purge". Even that keeps the data, because
+# package managers purge without a question, and this host may have the only copy.
 set -e
 if [ "$1" = purge ]; then
-	for dir in /var/lib/tnode /var/log/tnode; do
-		if mountpoint -q $dir; then find $dir -mindepth 1 -delete; else rm -rf $dir; fi
-	done
-	rm -f /etc/systemd/system/*.wants/tnoded.* /etc/tnode/tnode.cfg /etc/tnode/enrol.key
-	# Only the ca.key that tnode writes also holds a certificate. The site's own keys stay.
-	if grep -qs 'BEGIN CERTIFICATE' /etc/tnode/ca.key; then rm -f /etc/tnode/ca.key /etc/tnode/ca.crt; fi
+	rm -f /etc/systemd/system/*.wants/tnoded.*
+	echo "tnode: the rows, logs, configuration and keys remain. They hold secrets: the cluster's keys and the hashes of all passwords."
+	echo "tnode: to delete them permanently, empty /var/lib/tnode (or your dataDir), /var/log/tnode and /etc/tnode."
 fi
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload

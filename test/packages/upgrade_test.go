@@ -310,7 +310,7 @@ func (b *machines) metrics(name string) (string, error) {
 }
 
 // TestUninstall checks that removing a package keeps the data, so that the host resumes after a
-// reinstall, and that purging deletes the data in the default directory.
+// reinstall, that purging keeps it too, and that the manual's command deletes it.
 func TestUninstall(t *testing.T) {
 	b, clients := installed(t, "now")
 	// Data often has its own disk: a uses another path, and b a mount at the default path.
@@ -319,7 +319,7 @@ func TestUninstall(t *testing.T) {
 	b.sh(rig.B, "mount --bind /var/lib/tnode /var/lib/tnode")
 	gone := func(name, files string) {
 		if out, _ := b.try(name, "ls -d "+files+" 2>/dev/null"); out != "" {
-			t.Errorf("%s is purged, and still has %s", name, out)
+			t.Errorf("%s still has %s", name, out)
 		}
 	}
 	b.followChecked("guides/operate/packages.md#uninstall",
@@ -332,14 +332,26 @@ func TestUninstall(t *testing.T) {
 			b.wait("both rows on b", func() bool { return b.rows(clients, rig.B) == 2 })
 		},
 		func() {
-			gone(rig.B, "/var/lib/tnode/* /var/log/tnode /etc/tnode")
+			b.sh(rig.B, "test -e /var/lib/tnode/host && test -e /etc/tnode/tnode.cfg")
+			gone(rig.B, "/usr/bin/tnode /etc/systemd/system/*.wants/tnoded.*")
+		},
+		func() {
+			gone(rig.B, "/var/lib/tnode/* /var/log/tnode/* /etc/tnode/*")
 			if rows := must(t, clients, "SELECT * FROM plant.p1"); len(rows.Data) != 2 {
 				t.Errorf("a alone has %d rows, want 2", len(rows.Data))
 			}
 		},
-		func() { gone(rig.Arbitrator, "/var/lib/tarbitrator /etc/default/tarbitrator") },
+		func() { gone(rig.Arbitrator, "/var/lib/tarbitrator/* /etc/default/tarbitrator") },
 	)
-	b.sh(rig.A, "dpkg --purge tnode; test -e /srv/rows/host")
+
+	const checksums = "find /etc/tnode -type f | sort | xargs sha256sum"
+	before := b.sh(rig.A, checksums)
+	if out := b.sh(rig.A, "dpkg --purge tnode; test -e /srv/rows/host"); !strings.Contains(out, "They hold secrets") {
+		t.Errorf("the purge does not say what remains:\n%s", out)
+	}
+	if after := b.sh(rig.A, checksums); after != before {
+		t.Errorf("the purge has changed the configuration and the keys from\n%s\nto\n%s", before, after)
+	}
 }
 
 // TestRPM installs, upgrades, downgrades and removes the packages with rpm. No systemd is running,
