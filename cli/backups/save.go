@@ -218,6 +218,9 @@ func (t *Tool) fetchPlan(ctx context.Context, databases []string) ([]backup.Shar
 }
 
 func (t *Tool) requestPlan(ctx context.Context, query url.Values) (plan backup.Plan, _ error) {
+	if t.newKey != "" {
+		query.Set("key", t.newKey)
+	}
 	resp, err := t.client.Get(ctx, "/api/v1/backup?"+query.Encode())
 	if err != nil {
 		return plan, err

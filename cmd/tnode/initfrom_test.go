@@ -407,3 +407,43 @@ func TestMQTTClientIDDiffersInAnotherCluster(t *testing.T) {
 		t.Errorf("got %s and %s", first, second)
 	}
 }
+
+func TestFailedScheduleKeepsTheRecoveryKey(t *testing.T) {
+	t.Setenv("RUN_AS_TNODE", "1") // each job starts this executable
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE plant")
+	share, unmounted := t.TempDir(), filepath.Join(t.TempDir(), "no", "share")
+	schedule := func(flags ...string) string {
+		return mustRunTnode(t, append([]string{"backup", "schedule", "-c", h.Conf, "--local-disk", share}, flags...)...)
+	}
+	checkOpensNewest := func(key string) {
+		t.Helper()
+		all, _ := filepath.Glob(filepath.Join(share, "*", "0*", "whole"))
+		m, err := backup.DecodeManifest(contentOf(t, all[len(all)-1]))
+		vtest.Must(t, err)
+		state, err := rebuild.Open(m.Rebuild.Sealed, key)
+		vtest.Must(t, err)
+		stored, err := testhost.DialSocket(t, h).Setting(t.Context(), conf.RecoveryKey)
+		vtest.Must(t, err)
+		if state.Settings[conf.RecoveryKey] != stored {
+			t.Error("a rebuilt cluster would have another recovery key than this one")
+		}
+	}
+
+	checkTnodeFails(t, "is not in use", "backup", "schedule", "-c", h.Conf, unmounted)
+	first := schedule() // it prints a key, because the failed command has stored none
+	checkOpensNewest(first)
+
+	checkTnodeFails(t, "is not in use", "backup", "schedule", "-c", h.Conf, "--new-key", unmounted)
+	schedule()
+	checkOpensNewest(first)
+
+	second := schedule("--new-key")
+	checkOpensNewest(second)
+	schedule()
+	checkOpensNewest(second)
+
+	if _, err := c.Get(t.Context(), "/api/v1/backup?key=age1"); err == nil || !strings.Contains(err.Error(), "Permission denied") {
+		t.Errorf("a key from the network: got %v, want a refusal", err)
+	}
+}

@@ -58,7 +58,8 @@ func scheduleCommand() *cli.Command {
 	}
 }
 
-// startSchedule takes the first backup exactly as the host will, and stores the schedule only if that works.
+// startSchedule takes the first backup exactly as the host will, and stores the schedule and a new
+// recovery key only if that works.
 func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error {
 	stored, err := cluster.Setting(c.Context, conf.BackupSchedule)
 	if err != nil {
@@ -81,17 +82,30 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	}
 	seriesID, _ := strconv.ParseUint(series, 10, 64) // zero if it is unset
 
-	// The key is needed first, because the backup is sealed with it.
-	reminder, err := ensureRecoveryKey(c, cluster)
+	newKey, err := printNewRecoveryKey(c, cluster)
 	if err != nil {
 		return err
 	}
-	defer fmt.Fprint(c.App.Writer, reminder)
 
 	s.Since = time.Now().Unix()
-	job := schedule.Job{Schedule: s, DataDir: dataDir, Series: id.Cluster(seriesID), KeepOmitted: !c.IsSet("keep")}
+	job := schedule.Job{Schedule: s, DataDir: dataDir, Series: id.Cluster(seriesID), KeepOmitted: !c.IsSet("keep"), NewRecoveryKey: newKey}
 	if err := job.Run(c.Context, socket, c.App.Writer); err != nil {
+		if newKey != "" {
+			fmt.Fprintln(c.App.Writer, "The recovery key above is not in use, and an earlier key stays valid. "+
+				"You need the key above only for a backup that this command has saved.")
+		}
 		return fmt.Errorf("the schedule was not changed: %w", err)
+	}
+
+	// The key is stored before the schedule, which makes the other hosts take a backup.
+	if newKey == "" {
+		defer fmt.Fprintln(c.App.Writer, "The backups use the recovery key that was printed earlier. "+
+			"If you do not have that key, repeat this command with --new-key.")
+	} else {
+		if err := cluster.SetSetting(c.Context, conf.RecoveryKey, newKey); err != nil {
+			return fmt.Errorf("store the recovery key: %w: keep this key and any earlier one, and repeat the command with --new-key", err)
+		}
+		defer fmt.Fprintln(c.App.Writer, "Keep the recovery key above outside this site, and never with the backups. It is not shown again.")
 	}
 
 	value, err := json.Marshal(s)
@@ -111,16 +125,12 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	return nil
 }
 
-// ensureRecoveryKey creates a recovery key if there is none, or if --new-key is set. It prints the key before it
-// stores it, so that no backup depends on an unknown one. reminder is for the end of the output.
-func ensureRecoveryKey(c *cli.Context, cluster *client.Client) (reminder string, _ error) {
+// printNewRecoveryKey creates a recovery key if there is none, or if --new-key is set, and returns its public half.
+// Otherwise it returns "". It prints the key at once, so that no backup depends on an unknown one.
+func printNewRecoveryKey(c *cli.Context, cluster *client.Client) (public string, _ error) {
 	stored, err := cluster.Setting(c.Context, conf.RecoveryKey)
-	if err != nil {
+	if err != nil || stored != "" && !c.Bool("new-key") {
 		return "", err
-	}
-	if stored != "" && !c.Bool("new-key") {
-		return "The backups use the recovery key that was printed earlier. " +
-			"If you do not have that key, repeat this command with --new-key.\n", nil
 	}
 
 	private, public, err := rebuild.NewKey()
@@ -131,10 +141,7 @@ func ensureRecoveryKey(c *cli.Context, cluster *client.Client) (reminder string,
 	if err != nil {
 		return "", fmt.Errorf("print the recovery key: %w", err)
 	}
-	if err := cluster.SetSetting(c.Context, conf.RecoveryKey, public); err != nil {
-		return "", fmt.Errorf("store the recovery key: %w: repeat this command with --new-key", err)
-	}
-	return "Keep the recovery key above outside this site, and never with the backups. It is not shown again.\n", nil
+	return public, nil
 }
 
 // requestedSchedule returns the schedule of the command line. An omitted flag keeps its stored value.

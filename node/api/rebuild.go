@@ -15,15 +15,16 @@ import (
 
 // Rebuilder saves and restores what a cluster has besides its rows. *rebuild.Service implements it.
 type Rebuilder interface {
-	Save(manifestSum []byte, newSchedule string) (*format.Rebuild, []format.User, error)
+	Save(manifestSum []byte, newSchedule, newKey string) (*format.Rebuild, []format.User, error)
 	Restore(ctx context.Context, r rebuild.Records) error
 }
 
 // addRebuild completes the plan of a super user's backup of all databases. Only root on the Unix socket may
-// name a schedule, because the hosts of a rebuilt cluster write to its directory as root.
+// name a schedule, because the hosts of a rebuilt cluster write to its directory as root. The same
+// holds for a recovery key, whose owner can read the cluster's secrets in the seal.
 func (h *backupHandler) addRebuild(plan *format.Plan, r *http.Request, s access.Session) error {
 	query := r.URL.Query()
-	if query.Has("schedule") {
+	if query.Has("schedule") || query.Has("key") {
 		if err := requireLocalRoot(r, s); err != nil {
 			return err
 		}
@@ -33,7 +34,7 @@ func (h *backupHandler) addRebuild(plan *format.Plan, r *http.Request, s access.
 		return &outcome.CodedError{Code: errcode.Unreadable, Text: "seal a backup: expected the hash of its manifest in hexadecimal"}
 	}
 
-	plan.Rebuild, plan.Users, err = h.rebuilder.Save(manifestSum, query.Get("schedule"))
+	plan.Rebuild, plan.Users, err = h.rebuilder.Save(manifestSum, query.Get("schedule"), query.Get("key"))
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func TestBackupSchedule(t *testing.T) {
 	}
 	backup(0, "no database yet", "schedule", dir, "--local-disk", "--keep", "90", "--at", "04:00", "-c", a.Conf)
 	backup(0, "at 04:00, and keeps 90", "schedule", dir, "-c", a.Conf)
-	backup(0, "If you do not have that key, repeat this command with --new-key", "schedule", dir, "-c", a.Conf) // only the failed command has printed it
+	backup(0, "If you do not have that key, repeat this command with --new-key", "schedule", dir, "-c", a.Conf)
 	backup(1, "is not mounted", "schedule", dir+"2", "-c", a.Conf)
 	if age, err := testhost.DialSocket(t, a).Setting(t.Context(), "backupMaxAge"); age != "26h" {
 		t.Errorf("backupMaxAge is %q, %v", age, err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -29,9 +30,17 @@ type Service struct {
 // Save returns what a super user's backup of all databases holds besides them. If the cluster has a
 // recovery key, the users lack their password hashes, and the seal holds manifestSum.
 //
-// newSchedule, unless it is empty, is the schedule that will be stored once this backup has succeeded.
-func (s *Service) Save(manifestSum []byte, newSchedule string) (*backup.Rebuild, []backup.User, error) {
+// newSchedule and the public recovery key newKey, unless they are empty, will be stored once this backup has succeeded.
+func (s *Service) Save(manifestSum []byte, newSchedule, newKey string) (*backup.Rebuild, []backup.User, error) {
 	v := s.Cluster.View()
+	if newKey != "" {
+		next := *v
+		next.Settings = map[string]meta.Setting{}
+		maps.Copy(next.Settings, v.Settings)
+		next.Settings[conf.RecoveryKey] = meta.Setting{Value: newKey}
+		v = &next
+	}
+
 	saved := &backup.Rebuild{Series: v.BackupSeries(), SessionSeed: v.SessionSeed(), Fingerprint: s.Fingerprint(v)}
 	users := PlainUsers(v.Users)
 	key := v.Setting(conf.RecoveryKey)

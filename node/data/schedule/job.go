@@ -42,6 +42,8 @@ type Job struct {
 	Fingerprint string
 	// KeepOmitted is set for a command without --keep. The job then fails rather than shorten a series.
 	KeepOmitted bool
+	// NewRecoveryKey, if set, is the public key that seals the backup. The command stores it once the job has succeeded.
+	NewRecoveryKey string `json:",omitempty"`
 }
 
 // A Failure is the error of a job.
