@@ -150,12 +150,11 @@ func (t siteHandover) restore(ctx context.Context, site string) error {
 	return (&masterCountPrinter{tool: t.Tool}).await(ctx, site)
 }
 
-// removeDatabase drops the drill's database, if it exists, and deletes it from the trash.
+// removeDatabase permanently deletes the drill's database, if it exists.
 func (t *Tool) removeDatabase(ctx context.Context, suffix string) error {
-	for _, statement := range []string{"DROP DATABASE drill_" + suffix, "PURGE DATABASE drill_" + suffix} {
-		if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
-			return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
-		}
+	statement := "DROP DATABASE drill_" + suffix + " PURGE"
+	if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
+		return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
 	}
 	return nil
 }

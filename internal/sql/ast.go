@@ -99,6 +99,7 @@ type AlterDatabase struct {
 type DropDatabase struct {
 	Name     string
 	IfExists bool
+	Purge    bool // it does not go to the trash
 }
 
 // Use is USE db.

@@ -85,6 +85,7 @@ func (p *parser) drop() Statement {
 	case p.accept("database"):
 		s := &DropDatabase{IfExists: p.accept("if", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
+		s.Purge = p.accept("purge")
 		p.unsupported("DROP DATABASE with ", []string{"force"})
 		return s
 	case p.accept("table"):

@@ -366,7 +366,7 @@ func (s *AlterDatabase) String() string {
 
 // String implements Statement.
 func (s *DropDatabase) String() string {
-	return "DROP DATABASE " + when(s.IfExists, "IF EXISTS ") + quoteName(s.Name)
+	return "DROP DATABASE " + when(s.IfExists, "IF EXISTS ") + quoteName(s.Name) + when(s.Purge, " PURGE")
 }
 
 // String implements Statement.

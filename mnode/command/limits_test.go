@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
@@ -129,17 +130,47 @@ func TestListsAreBounded(t *testing.T) {
 	}
 }
 
-// Databases that lived for less than an hour have a lower limit.
 func TestTrashIsBounded(t *testing.T) {
-	for life, want := range map[time.Duration]int{time.Hour - time.Millisecond: maxScratch, time.Hour: maxTrashed} {
+	// Each letter drops a database of that name. It has existed for an hour if the letter is in upper case, and
+	// otherwise for a millisecond less.
+	for _, c := range []struct {
+		level                 level.Level
+		drops, trash, refused string
+	}{
+		{level.Seventh, "abcdefghiJ", "abcdefghJ", "i"},
+		{level.Seventh, "Abaaaaa", "Abaaa", ""},
+		{level.Seventh, "Iabcdefghia", "Ibcdefgha", "i"},
+		{level.Seventh, "ABCDEFGHIJKLMNOPQAa", "ABCDEFGHIJKLMNOP", "QAa"},
+		{level.Seventh, "aBCDEFGHIJKLMNOPAqa", "BCDEFGHIJKLMNOPa", "Aq"},
+		{level.Sixth, "Abcde", "Acde", ""},
+		{level.Sixth, "ABCDEFGHIJKLMNOPQ", "BCDEFGHIJKLMNOPQ", ""},
+	} {
 		v, _ := newCluster()
-		for i := range maxTrashed + 1 {
-			name := fmt.Sprint("e", i)
-			onFirstDnode(name, "").apply(v, t0)
+		v.Level = c.level
+		var trash, refused string
+		for i, letter := range strings.Split(c.drops, "") {
+			name, created, life := "db_"+strings.ToLower(letter), t0.Add(time.Duration(i)*time.Minute), time.Hour
+			if strings.HasSuffix(name, letter) {
+				life -= time.Millisecond
+			}
+			onFirstDnode(name, "").apply(v, created)
 			mutableDatabase(v, name).Ready = true
-			DropDatabase{Name: name, Grace: meta.Grace{Dropped: t0.Add(life).UnixMilli()}}.apply(v, t0)
+			if err := (DropDatabase{Name: name, Grace: meta.Grace{Dropped: created.Add(life).UnixMilli()}}).apply(v, t0).Err; err != nil {
+				refused += letter
+				expect.Equal(t, strings.HasSuffix(err.Text, "DROP DATABASE "+name+" PURGE"), true, err)
+				expect.Equal(t, DropDatabase{Name: name}.apply(v, t0).Err, nil, c)
+			}
 		}
-		expect.Equal(t, len(v.Trash), want, life)
+
+		for _, db := range v.Trash {
+			letter := strings.TrimPrefix(db.Name, "db_")
+			if !isScratch(db) {
+				letter = strings.ToUpper(letter)
+			}
+			trash += letter
+		}
+		expect.Equal(t, trash, c.trash, c)
+		expect.Equal(t, refused, c.refused, c)
 	}
 }
 

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -25,7 +24,7 @@ func (w *testCluster) trash(d *datadriven.TestData, name string) string {
 }
 
 func TestScratchDatabasesDoNotEvictLongLivedOne(t *testing.T) {
-	const maxTrashed, maxScratch = 16, 3 // as in package command
+	const maxScratchOfName = 3 // as in package command
 	w := newTestCluster(t, false)
 	live := func(name string, span time.Duration) {
 		w.create(name, meta.DefaultOptions(), []id.Host{1})
@@ -34,16 +33,11 @@ func TestScratchDatabasesDoNotEvictLongLivedOne(t *testing.T) {
 		w.commit(command.DropDatabase{Name: name, Grace: meta.Grace{Dropped: w.now.UnixMilli()}})
 	}
 	live("plant", 24*time.Hour)
-	for _, step := range []struct {
-		span time.Duration
-		kept int
-	}{{time.Second, 1 + maxScratch}, {2 * time.Hour, maxTrashed}} {
-		for i := range maxTrashed + 1 {
-			live(fmt.Sprint("other", i), step.span)
-		}
-		w.settle(nil)
-		if len(w.v.Trash) != step.kept || w.v.Trash[0].Name != "plant" || len(w.v.Groups) != 1+2*step.kept {
-			t.Errorf("got %d groups and the trash %+v, want plant and %d others", len(w.v.Groups), w.v.Trash, step.kept-1)
-		}
+	for range 20 {
+		live("test", time.Second)
+	}
+	w.settle(nil)
+	if kept := 1 + maxScratchOfName; len(w.v.Trash) != kept || w.v.Trash[0].Name != "plant" || len(w.v.Groups) != 1+2*kept {
+		t.Errorf("got %d groups and the trash %+v, want plant and %d others", len(w.v.Groups), w.v.Trash, maxScratchOfName)
 	}
 }

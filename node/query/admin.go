@@ -66,7 +66,11 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 	case *sql.CreateDatabase:
 		return e.createDatabase(ctx, s, q)
 	case *sql.DropDatabase:
-		err := e.cluster.Exec(ctx, command.DropDatabase{Name: q.Name, Grace: e.Grace()})
+		drop := command.DropDatabase{Name: q.Name}
+		if !q.Purge {
+			drop.Grace = e.Grace()
+		}
+		err := e.cluster.Exec(ctx, drop)
 		if q.IfExists && errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) {
 			return nil
 		}

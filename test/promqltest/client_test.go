@@ -39,7 +39,7 @@ func (d *database) url(path string) string {
 }
 
 func (d *database) Close() error {
-	_, err := d.cluster.Client.Exec(context.Background(), "DROP DATABASE "+d.name)
+	_, err := d.cluster.Client.Exec(context.Background(), "DROP DATABASE "+d.name+" PURGE")
 	return err
 }
 

@@ -291,3 +291,32 @@ func TestDropInTwoDatabases(t *testing.T) {
 		t.Error("the log lacks a statement that has dropped two of its three tables")
 	}
 }
+
+func TestDropPurgesNoOtherDatabase(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t)
+	const shortLived = 8 // the limit of the trash
+	for i := range shortLived + 1 {
+		c.Exec(fmt.Sprintf("CREATE DATABASE line%d VGROUPS 1", i))
+		c.Exec(fmt.Sprintf("CREATE TABLE line%d.t (ts TIMESTAMP, v INT)", i))
+		c.Exec(fmt.Sprintf("INSERT INTO line%d.t VALUES (NOW, %[1]d)", i))
+	}
+	for i := range shortLived {
+		c.Exec(fmt.Sprint("DROP DATABASE line", i))
+	}
+
+	const remedy = "DROP DATABASE line8 PURGE"
+	if _, err := c.Client.Query(t.Context(), "DROP DATABASE IF EXISTS line8"); err == nil || !strings.Contains(err.Error(), remedy) {
+		t.Fatalf("got %v, want a refusal with %s", err, remedy)
+	}
+	c.CheckCells("SELECT v FROM line8.t", "8")
+	c.Exec(remedy)
+	if _, err := c.Client.Query(t.Context(), "UNDROP DATABASE line8"); err == nil {
+		t.Error("the purged database was in the trash")
+	}
+
+	for i := range shortLived {
+		c.Exec(fmt.Sprint("UNDROP DATABASE line", i))
+		c.CheckCells(fmt.Sprintf("SELECT v FROM line%d.t", i), fmt.Sprint(i))
+	}
+}
