@@ -58,4 +58,5 @@
 //   - P9. Rows that are too old, dropped or skipped are counted.
 //   - P10. If writes stop and the links work, clusters that replicate in both directions converge to
 //     equal checksums. The tags and definition of a series that has expired at any of them are exempt.
+//   - P11. A removal from before a pipe removes nothing from a table that its sink has created itself.
 package replication

@@ -98,6 +98,30 @@ func (r Retirement) covers(f Field) bool {
 	return f.holds(r.Field) && TableTombstone{TableSince: r.Since, DroppedAt: r.Next.Since}.Covers(f.Incarnation)
 }
 
+// RetiredNamesake returns a DROP or RENAME of remote from before a time that would apply to a field of s, although
+// it was made for another field of that name. It reports false if there is none.
+func (s *Schema) RetiredNamesake(remote *Schema, before hlc.Timestamp) (Retirement, bool) {
+	list := remote.Naming.Retired
+	list = list[:sort.Search(len(list), func(i int) bool { return list[i].Next.Since >= before })]
+	if len(list) == 0 || s.knownMatch(remote) != nil {
+		return Retirement{}, false
+	}
+
+	fields := s.fields()
+	places, seen := indexByName(fields), map[string]bool{}
+	for _, r := range list {
+		i, ok := places[r.Name]
+		if !ok || seen[r.Name] || !r.covers(fields[i]) {
+			continue
+		}
+		seen[r.Name] = true // only the first one applies
+		if _, isKnown := slices.BinarySearchFunc(s.Naming.Retired, r, byRetirement); !isKnown && r.Since != fields[i].Since {
+			return r, true
+		}
+	}
+	return Retirement{}, false
+}
+
 // Retirements is a list sorted by time.
 type Retirements []Retirement
 

@@ -27,6 +27,9 @@ type Snapshot struct {
 	Columns []catalog.Column
 
 	MaxBlockSpan int64 // the longest time span of a block that a Scanner builds
+
+	// Tombstones is Reader.Tombstones for the methods of this file.
+	Tombstones func(store.Records, *catalog.Table, store.Series) catalog.RangeTombstones
 }
 
 // SelectColumns sets Columns to the named columns. It returns
@@ -51,6 +54,7 @@ func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, col
 
 func (s *Snapshot) reader() *Reader {
 	rows := NewReader(s.View)
+	rows.Tombstones = s.Tombstones
 	rows.SelectColumns(s.Schema, s.Columns)
 	return rows
 }
@@ -59,6 +63,7 @@ func (s *Snapshot) reader() *Reader {
 // It ignores Columns, and returns all those that copyLayout requires.
 func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
 	source := NewReader(s.View)
+	source.Tombstones = s.Tombstones
 	defer source.Close()
 	out := newTableCopy(catalog.TableWithSchema{Table: s.Tables[0], ReadSchema: s.Schema})
 	err = source.ReadRows(ctx, out.table.Frozen(), s.Span, func(r RowRun) error {
@@ -125,6 +130,33 @@ func (s *Snapshot) CountWritten(ctx context.Context) (n int64, err error) {
 		return nil
 	})
 	return n, err
+}
+
+// CoveredBy returns the range from the first to the last row of the snapshot's only table that has a value in Columns
+// of the version upTo or older. The range is empty if there is none.
+func (s *Snapshot) CoveredBy(ctx context.Context, upTo block.Version) (covered block.Range, err error) {
+	if s.Tables[0] == nil {
+		return covered, nil
+	}
+	source := s.reader()
+	defer source.Close()
+	err = source.readDecoded(ctx, s.Tables[0], s.Span, func(live RowRun) error {
+		rows := live.Cursor.Values
+		for at := live.Lo; at < live.Hi; at++ {
+			for j := range s.Columns {
+				if rows.Columns[j].Nulls.Get(at) || live.Cursor.Versions.Cell(j, at).NewerThan(upTo) {
+					continue
+				}
+				if covered.From == covered.To {
+					covered.From = rows.Timestamps[at]
+				}
+				covered.To = rows.Timestamps[at] + 1
+				break
+			}
+		}
+		return nil
+	})
+	return covered, err
 }
 
 // appendAbsentCells appends one row of src with only the columns for which isAbsent is

@@ -98,6 +98,10 @@ func generate(seed uint64) (_ script, layout string) {
 	for _, i := range g.Perm(len(g.pipes)) {
 		g.add("pipe", g.pipes[i][:1], g.pipes[i][1:])
 		g.steps(g.IntN(3))
+		if seed%5 == 1 { // the later pipes find earlier removals
+			g.statement(g.pick("trash", "delete", "remove"), g.pipes[i][:1])
+			g.add("wait", "1s")
+		}
 	}
 	if g.IntN(4) > 0 {
 		g.add("settle")

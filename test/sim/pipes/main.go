@@ -1,5 +1,5 @@
 // Command pipes runs seeded simulations of two or three clusters connected by pipes, in virtual
-// time, and checks P1 to P10 of docs/internals/pipes.md. Every eighth seed is a star of sites around a hub,
+// time, and checks P1 to P11 of docs/internals/pipes.md. Every eighth seed is a star of sites around a hub,
 // for H1 to H4. It uses the real vnodes, senders, receivers and
 // wire format. It does not test consensus (see test/sim): a log is a slice and the mnode a queue.
 //

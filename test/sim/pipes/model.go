@@ -23,6 +23,8 @@ type model struct {
 	settled []uint64
 	// firstPipes lists the moments at which a cluster without pipes got one.
 	firstPipes []event
+	// joins lists both ends of every pipe that has existed.
+	joins []join
 	// disturbed is true once a cluster has lost entries or a pipe was removed.
 	disturbed bool
 	// writer is the only cluster that has taken statements, not counting "harm" steps on sinks. It is
@@ -68,6 +70,13 @@ type event struct {
 	ended   uint64 // the last serial when it returned; above began if another step was interleaved
 	version
 	lost bool // its cluster has lost it; it may still have reached others
+}
+
+// join is the creation of a pipe, for one of its clusters.
+type join struct {
+	cluster *cluster
+	serial  uint64
+	at      hlc.Timestamp // by the source's clock; for the source itself, later than all statements
 }
 
 // table is a plain table, or a child of a super table.
@@ -263,7 +272,7 @@ func (m *model) concurrent(a, b event) bool { return !m.before(a, b) && !m.befor
 // mayRemove reports whether a change explains that a value is not in a cluster.
 func (m *model) mayRemove(c *change, x *write, in *cluster) bool {
 	switch {
-	case c.private && c.cluster != x.cluster:
+	case c.private && c.cluster != x.cluster, in == x.cluster && m.precedesJoin(c, x):
 		return false
 	case c.kind == droppedField:
 		return c.name == x.schemaOwner() && slices.Contains(m.names(x), c.field) && (!m.outlives(x, c) || m.crossed(c) || m.delayed(c, x))
@@ -271,6 +280,14 @@ func (m *model) mayRemove(c *change, x *write, in *cluster) bool {
 		return !m.outlives(x, c) && !m.any(func(u *change) bool { return m.undoes(u, c, x) && u.cluster.reaches(in, x.time) })
 	}
 	return c.deletes(x)
+}
+
+// precedesJoin reports whether a change of another cluster and a value both precede all pipes of the value's
+// cluster. The change must then not remove the value there (P11).
+func (m *model) precedesJoin(c *change, x *write) bool {
+	return c.cluster != x.cluster && !slices.ContainsFunc(m.joins, func(j join) bool {
+		return j.cluster == x.cluster && (j.serial <= max(c.ended, x.ended) || j.at <= c.timestamp)
+	})
 }
 
 // outlives reports whether a value was written after a DROP, to a new table or field of that name.

@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
@@ -50,6 +52,8 @@ func (c *cluster) addPipe(sink *cluster) {
 	}
 	p := &pipe{source: c, sink: sink, senders: map[*group]*sender{}}
 	p.Pipe, p.link.p = meta.Pipe{Name: c.name + ">" + sink.name, Number: c.w.nextSerial(), All: true, NoRemovals: sink.inHub()}, p
+	p.Created = c.Now()
+	c.w.model.joins = append(c.w.model.joins, join{sink, c.w.serial, hlc.At(p.Created)}, join{c, c.w.serial, math.MaxInt64})
 	c.pipes, c.joined, sink.joined = append(c.pipes, p), true, true
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
@@ -65,6 +66,8 @@ func (w *world) quiesce() {
 			w.failf("rest", "the streams do not become quiescent; %v reports %+v", p, status)
 		case status.Failure.Cause == replication.ClockAhead:
 			w.now += 5 * time.Minute
+		case strings.Contains(status.Failure.Text, "before this pipe joined") && n%3 == 2:
+			p.choose(status.Failure, n+len(p.sink.groups))
 		case status.Failure.Table != "" && n%3 == 2 && (p.sink.inHub() || w.model.mayConflict(status.Failure.Table)):
 			p.followAdvice(status.Failure, n+len(p.sink.groups))
 		}
@@ -108,6 +111,28 @@ func (p *pipe) followAdvice(f replication.Failure, turn int) {
 		side.alter(f.Table, sql.AlterAdd, "x"+fresh, "")
 	case strings.Contains(f.Text, "DROP it on its side"):
 		side.drop(f.Table, true)
+	}
+}
+
+var (
+	ownRows   = regexp.MustCompile(`_rowts >= (\d+) AND _rowts < (\d+)`)
+	ownColumn = regexp.MustCompile(`the sink's (\w+), RENAME`)
+)
+
+// choose keeps or gives up the data of the sink that an earlier removal would take, as the message advises.
+func (p *pipe) choose(f replication.Failure, turn int) {
+	c := p.sink
+	c.w.tracef("the operator of %s reads: %s", c, f.Text)
+	c.w.model.wrote(c)
+	if rows := ownRows.FindStringSubmatch(f.Text); rows != nil {
+		c.delete(f.Table, block.Range{From: must(strconv.ParseInt(rows[1], 10, 64)), To: must(strconv.ParseInt(rows[2], 10, 64))})
+	} else if column := ownColumn.FindStringSubmatch(f.Text); column != nil {
+		c.alter(f.Table, sql.AlterRename, column[1], column[1]+strconv.FormatUint(c.w.nextSerial(), 10))
+	} else if c.schema(f.Table) != nil {
+		c.drop(f.Table, true)
+		if turn%2 == 0 {
+			c.untrash(f.Table, 0, false)
+		}
 	}
 }
 
