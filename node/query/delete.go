@@ -91,7 +91,7 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 		if err == nil {
 			change, err = src.Vnode.SelectTables(ctx, change)
 		}
-		change.Grace = catalog.Grace(r.Grace)
+		change.Grace = catalog.Grace(cmp.Or(r.Grace, e.graceForStreams(src.Vnode.Group(), change.Range, r.Time.Now)))
 		change.Text = sql.Truncate(r.Text, catalog.MaxDeletionTextBytes)
 		return change, causeOr(ctx, err)
 	}

@@ -209,7 +209,7 @@ func (c *comparison) findLostValues(
 }
 
 // findBeforeCorrection is findLostValues without the last window of span. If a DELETE covers that window,
-// it also skips the other windows of that DELETE.
+// it also skips the other windows of that DELETE, back to the first row that it has removed.
 func (c *comparison) findBeforeCorrection(
 	ctx context.Context, h hold, source sourceTable, span block.Range, values map[string]expr.Held,
 ) error {
@@ -222,7 +222,15 @@ func (c *comparison) findBeforeCorrection(
 	span.To = last.From
 	if removal.UpTo != block.Absent && !removal.NoStart {
 		unfrozen := max(removal.From, c.ceil(c.vnode.OldestWritable(0)))
-		span.To = min(span.To, c.window(unfrozen).From)
+		first, held, err := c.vnode.FirstUncorrected(ctx, source.table, block.Range{From: min(unfrozen, last.From), To: last.To})
+		if err != nil {
+			return err
+		}
+		if held {
+			span.To = min(span.To, c.window(first).To)
+		} else {
+			span.To = min(span.To, c.window(unfrozen).From)
+		}
 	}
 	return c.findLostValues(ctx, h, []string{source.table.Name}, span, values)
 }

@@ -47,9 +47,6 @@ type rollupRun struct {
 
 	removals map[string][]rowLoss   // by table, oldest first
 	possible map[windowKey][]result // what the targets may have, depending on when the passes have run
-	// mayStay has the windows that were older than all rows of their table when a DELETE covered them. The rule
-	// allows the loss of their results, but does not require it.
-	mayStay map[windowKey]bool
 }
 
 // unwritten is a value that no write has set.
@@ -60,6 +57,7 @@ type rowLoss struct {
 	from, to     int64
 	isCorrection bool // a DELETE with a start time
 	onlyV        bool
+	rows         map[int64][2]int // those that a correction has removed
 }
 
 // A result is a row of a target. The zero value is no row.
@@ -93,7 +91,7 @@ func runRollups(t *testing.T, grace bool) {
 		cluster: startCluster("pair", programs.NewCluster(t, 2, config...)), random: rand.New(rand.NewPCG(seeds.For(t), 0)), grace: grace,
 		first: (time.Now().UnixMilli()/dayMillis - 30) * dayMillis,
 		rows:  map[string]map[int64][2]int{}, sites: map[string]int{},
-		removals: map[string][]rowLoss{}, possible: map[windowKey][]result{}, mayStay: map[windowKey]bool{},
+		removals: map[string][]rowLoss{}, possible: map[windowKey][]result{},
 	}
 	r.exec("CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 100d")
 	r.exec("CREATE DATABASE h REPLICA 2 VGROUPS 2")
@@ -104,7 +102,7 @@ func runRollups(t *testing.T, grace bool) {
 	r.refuses("double quotes", `CREATE STREAM q INTO h.q AS SELECT _wstart, COUNT("v") AS n FROM d.m PARTITION BY tbname INTERVAL(1d)`)
 	r.createStreams()
 	r.check()
-	steps := []func(){r.deleteRows, r.undelete, r.undrop, r.replaceColumn, r.freeSpace, r.convert, r.setTag, r.changeKeep, r.changeKeep, r.killHost, r.freezeHost, r.split, r.restore, r.recreate}
+	steps := []func(){r.deleteRows, r.deleteRows, r.undelete, r.undrop, r.replaceColumn, r.freeSpace, r.convert, r.setTag, r.changeKeep, r.changeKeep, r.killHost, r.freezeHost, r.split, r.restore, r.recreate}
 	r.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	for i := range cmp.Or(*stepCount, len(steps)) {
 		r.insert()
@@ -174,7 +172,7 @@ func (r *rollupRun) afterPass(key windowKey, stored result) result {
 		return stored
 	}
 	x, end := r.computed(key), key.start+dayMillis
-	if x.rows < stored.rows && !r.wasCorrected(key.table, key.start, end, false) {
+	if x.rows < stored.rows && !r.wasCorrected(key.table, key.start, end, false, stored.rows) {
 		return stored
 	}
 	if x.values > 0 && x.previous < stored.previous && r.hasLost(key.table, stored.previous, stored.previous+1, 1) {
@@ -194,23 +192,30 @@ func (r *rollupRun) hasLost(table string, from, to int64, n int) bool {
 	if from < r.edge {
 		return true
 	}
-	for ts, row := range r.rows[table] {
-		if from <= ts && ts < to && row[0] != unwritten {
-			n--
-		}
-	}
-	return n > 0 && !r.wasCorrected(table, from, to, true)
+	return !r.wasCorrected(table, from, to, true, n)
 }
 
-// wasCorrected reports whether the last removal of rows, or of values of v, from [from, to) was a correction.
-func (r *rollupRun) wasCorrected(table string, from, to int64, ofV bool) bool {
-	for _, x := range slices.Backward(r.removals[table]) {
-		applies := ofV || !x.onlyV
-		if applies && x.from < to && from < x.to {
-			return x.isCorrection
+// wasCorrected reports whether [from, to) would have n rows, or written values of v, if the corrections since its
+// last loss were undone.
+func (r *rollupRun) wasCorrected(table string, from, to int64, ofV bool, n int) bool {
+	found := map[int64]bool{}
+	add := func(rows map[int64][2]int) {
+		for ts, row := range rows {
+			if from <= ts && ts < to && (!ofV || row[0] != unwritten) {
+				found[ts] = true
+			}
 		}
 	}
-	return false
+
+	add(r.rows[table])
+	for _, x := range slices.Backward(r.removals[table]) {
+		applies := (ofV || !x.onlyV) && x.from < to && from < x.to
+		if applies && !x.isCorrection {
+			break
+		}
+		add(x.rows)
+	}
+	return len(found) >= n
 }
 
 func (r *rollupRun) noteRemoval(x rowLoss) {
@@ -290,9 +295,6 @@ func (r *rollupRun) check() {
 		for _, stored := range r.possible[key] {
 			want = append(want, r.afterPass(key, stored))
 		}
-		if r.mayStay[key] && r.computed(key).rows == 0 {
-			want = append(want, r.possible[key]...)
-		}
 		if !slices.ContainsFunc(want, got[key].equals) {
 			r.T.Fatalf("%+v is %+v, want one of %+v; it was one of %+v", key, got[key], want, r.possible[key])
 		}
@@ -343,17 +345,11 @@ func (r *rollupRun) insert() {
 	r.write(fmt.Sprint("t", r.random.IntN(rollupTables)), r.anyTime(), r.anyTime(), r.anyTime(), r.anyTime())
 }
 
-// deleteFrom deletes three days of a table, and returns their rows.
+// deleteFrom deletes three days of a table, and returns their rows. They may have lost rows before.
 func (r *rollupRun) deleteFrom(name string) map[int64][2]int {
 	from, deleted := r.anyTime(), map[int64][2]int{}
 	r.exec("DELETE FROM d.%s WHERE ts >= %d AND ts < %d", name, from, from+3*dayMillis)
-	r.removals[name] = append(r.removals[name], rowLoss{from: from, to: from + 3*dayMillis, isCorrection: true})
-	times := slices.Sorted(maps.Keys(r.rows[name]))
-	for key := range r.possible {
-		if end := key.start + dayMillis; key.table == name && from < end && key.start < from+3*dayMillis {
-			r.mayStay[key] = len(times) == 0 || times[0] >= end
-		}
-	}
+	r.removals[name] = append(r.removals[name], rowLoss{from: from, to: from + 3*dayMillis, isCorrection: true, rows: deleted})
 	for ts, row := range r.rows[name] {
 		if from <= ts && ts < from+3*dayMillis {
 			deleted[ts] = row

@@ -71,6 +71,10 @@ func (d *summarizedDay) run(steps string) {
 				selection.From = d.start.Add(time.Hour)
 			}
 			vtest.Must(d.t, backupTool(d.c).Restore(d.t.Context(), d.backup, selection))
+		case "purge": // all deleted rows
+			for _, id := range programs.Column(d.t, d.c.Query(d.expand("SHOW d.DELETES")), "id") {
+				d.run("PURGE DELETE FROM d.m ID " + id)
+			}
 		case "advised":
 			d.run(adviceOf(d.t, d.c.Client, strings.Join(words[1:], " "), "CREATE STREAM .*;"))
 		case "refused":
@@ -97,6 +101,11 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		spike     = "DELETE FROM d.a WHERE ts = DAY + 12h; wait;"
 		wholeDay  = "DELETE FROM d.m WHERE ts >= DAY AND ts < DAY + 24h; wait;"
 		forSpace  = "DELETE FROM d.m WHERE ts < DAY + 6h;"
+		freeDay   = "DELETE FROM d.m WHERE ts < DAY + 24h;"
+		purge     = "purge;"
+		stall     = "ALTER DATABASE h READONLY 1;"
+		resume    = "ALTER DATABASE h READONLY 0; wait;"
+		morning   = "DELETE FROM d.m WHERE ts >= DAY - 24h AND ts < DAY + 13h;"
 		pipe      = "CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='127.0.0.1:1');"
 	)
 	means := drop + "DROP STABLE h.r;" + newSource + "put 0 1; put 50 51;" + changed("SUM(v)", "ROUND(TWA(v))") + "put 72 8; wait;"
@@ -135,13 +144,29 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		{"no row passes WHERE", filtered + "put 0 99; put 12 99; put 23 99", "8"},
 		{"DELETE of a spike", spike, "5 8"},
 		{"DELETE of a window", wholeDay, "8"},
-		{"DELETE without a stream", drop + "DELETE FROM d.m WHERE ts >= DAY;" + createDaily + "wait", "8"},
+		{"DELETE without a stream", drop + "DELETE FROM d.m WHERE ts >= DAY;" + createDaily + "wait;" + purge, "8"},
 		{"UNDELETE of a window", wholeDay + "UNDELETE FROM d.m", "7 8"},
 		{"DELETE for space", forSpace + again, "7 8"},
 		{"late row after a DELETE that allows UNDELETE", "DELETE FROM d.m WHERE ts < DAY + 13h; put 1 16; wait; UNDELETE FROM d.m", "23 8"},
 		{"DELETE of everything", "DELETE FROM d.m;" + again, "7 8"},
 		{"DELETE for space after that of a spike", spike + forSpace + again, "5 8"},
 		{"DELETE for space with a pipe", pipe + "put 48 16; wait;" + forSpace + again, "7 16 8"},
+
+		// A DELETE changes only the summaries that UNDELETE can bring back.
+		{"DELETE of freed rows", freeDay + wholeDay + again, "7 8"},
+		{"DELETE of freed rows, purged later", freeDay + wholeDay + purge + "wait;" + again, "7 8"},
+		{"DELETE of freed rows, with a pipe", pipe + "put 48 16; wait;" + freeDay + wholeDay + purge + again, "7 16 8"},
+		{"DELETE of purged rows", freeDay + purge + wholeDay + purge + again, "7 8"},
+		{"DELETE of freed rows, purged at once", stall + freeDay + purge + morning + purge + resume, "7 8"},
+		{"DELETE of expired rows", "expire;" + long + wholeDay + again, "7 8"},
+		{"DELETE of the rest of a window", forSpace + wholeDay + "UNDELETE FROM d.m", "7 8"},
+		{"DELETE of nothing after a spike and a loss", spike + forSpace + morning + again, "5 8"},
+		{"DELETE in a new table", "DROP TABLE d.a; put 23 4;" + wholeDay, "7 8"},
+		{"DELETE in an older backup", "backup d; put 24 16; wait; DROP DATABASE d; restore; wait;" +
+			"DELETE FROM d.m WHERE ts >= DAY + 24h; wait;" + purge + again, "7 16 8"},
+		{"DELETE after a backfill", freeDay + "put 1 1; put 2 2; put 3 16; wait; DELETE FROM d.a WHERE ts = DAY + 3h", "3 8"},
+		{"DELETE twice", stall + "DELETE FROM d.m WHERE ts = DAY + 12h;" + morning + resume, "4 8"},
+		{"DELETE of a spike, purged at once", stall + "DELETE FROM d.m WHERE ts = DAY + 12h;" + purge + resume, "5 8"},
 
 		// The reference lists these losses.
 		{"as many other rows", "expire;" + long + "put 22 16", "22 8"},
@@ -151,8 +176,8 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 			t.Parallel()
 			host := withoutGrace
 			if strings.Contains(c.steps, "UNDROP") {
-				host = testhost.Start(t) // the trash holds only three databases that are so young
-			} else if strings.Contains(c.steps, "UNDELETE") || strings.Contains(c.steps, "h KEEP") {
+				host = testhost.Start(t) // the trash holds only a few databases that are so young
+			} else if strings.Contains(c.steps, "UNDELETE") || strings.Contains(c.steps, purge) || strings.Contains(c.steps, "h KEEP") {
 				host = withGrace
 			}
 			d := summarizeDay(t, host, fmt.Sprint(i))
@@ -188,6 +213,8 @@ func TestChainFollowsDelete(t *testing.T) {
 	d.c.AwaitCells("SELECT v FROM h.days", "7")
 	d.run("DELETE FROM d.m WHERE ts >= DAY + 11h AND ts < DAY + 13h")
 	d.c.AwaitCells("SELECT v FROM h.days", "5")
+	d.run("DELETE FROM d.m WHERE ts = DAY")
+	d.c.AwaitCells("SELECT v FROM h.days", "4")
 	d.run("DROP STREAM hours")
 	adviceOf(t, d.c.Client, strings.Replace(hours, "1h", "7h", 1), "cross the bounds")
 }
@@ -298,4 +325,18 @@ func TestStreamErrorHidesTables(t *testing.T) {
 	d.run("REVOKE READ ON d.* FROM eve; put 1 1")
 	awaitStreamError(t, d.c.Client, "d.m")
 	awaitStreamError(t, eve, "may no longer read d.*")
+}
+
+// The DELETE empties the second day. The first day has only its summary, whose last value is then held.
+func TestHeldValueSurvivesDeleteOfFreedRows(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("put 24 16; put 48 32; CREATE STREAM held TIMEZONE 'UTC' INTO h.held AS " +
+		"SELECT _wstart, HELD_AVG(*, 3d) FROM d.m PARTITION BY tbname INTERVAL(1d)")
+	const means = "SELECT ROUND(v) FROM h.held LIMIT 4"
+	d.c.AwaitCells(means, "2 16 32 32")
+	d.run("DELETE FROM d.m WHERE ts < DAY + 24h; DELETE FROM d.m WHERE ts >= DAY - 24h AND ts < DAY + 72h")
+	d.c.AwaitCells(means, "2 4 4 4")
+	d.run("UNDELETE FROM d.m")
+	d.c.AwaitCells(means, "2 16 32 32")
 }
