@@ -105,7 +105,8 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 		if err := cluster.SetSetting(c.Context, conf.RecoveryKey, newKey); err != nil {
 			return fmt.Errorf("store the recovery key: %w: keep this key and any earlier one, and repeat the command with --new-key", err)
 		}
-		defer fmt.Fprintln(c.App.Writer, "Keep the recovery key above outside this site, and never with the backups. It is not shown again.")
+		defer fmt.Fprintln(c.App.Writer, "Keep the recovery key above outside this site, and never with the backups. "+
+			"It is not shown again.")
 	}
 
 	value, err := json.Marshal(s)
