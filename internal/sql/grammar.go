@@ -360,9 +360,10 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Dropping a super table drops all its child tables. UNDROP can restore dropped tables until dropGrace expires.",
 	Examples: []string{"DROP TABLE IF EXISTS p2, notes"},
 }, {
-	Name:     "DROP DATABASE",
-	Syntax:   "DROP DATABASE [IF EXISTS] db",
-	Text:     "The name can be reused immediately. UNDROP can restore the database until dropGrace expires.",
+	Name:   "DROP DATABASE",
+	Syntax: "DROP DATABASE [IF EXISTS] db [PURGE]",
+	Text: "The name can be reused immediately. UNDROP can restore the database until dropGrace expires. " +
+		"With PURGE, the database is deleted permanently instead, which also works if the trash is full.",
 	Examples: []string{"DROP DATABASE plant"},
 }, {
 	Name:   "UNDROP",

@@ -58,7 +58,7 @@
 //
 //   - U1. Once writes stop, each closed window within KEEP equals the result of the query, except under U2.
 //     HELD_AVG also sees the values that only the target still has (held.go). MIN and MAX include the held value (extremes.go).
-//   - U2. Fewer values never replace more, unless a DELETE with a start time covers part of the window
+//   - U2. Fewer values never replace more, unless a DELETE with a start time has removed all that are missing
 //     (rule.go). A result carries its counts in ordinary columns, so code that copies rows needs no guard.
 //   - U3. A window that starts before KEEP is frozen: it is neither written nor removed. NULL replaces no tag.
 //   - U4. A write of an earlier pass never replaces one of a later pass.

@@ -108,7 +108,10 @@ type past struct {
 	written int64
 }
 
-func (p past) wasDeleted(block.Range, []string) (bool, error) { return p.deleted, nil }
+func (p past) wasDeleted(context.Context, block.Range, []string, int64) (bool, error) {
+	return p.deleted, nil
+}
+
 func (p past) countWritten(context.Context, block.Range, []string) (int64, error) {
 	return p.written, nil
 }
