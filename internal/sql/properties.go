@@ -31,6 +31,7 @@ const (
 	Deferred                  // errcode.Conflict: the statement is unfinished, for example until all vgroups are available
 	Killable                  // also errcode.Killed: some vgroups may have applied it
 	Stepwise                  // any but errcode.Denied; the executor does not repeat it as a whole
+	Counted                   // any, but only if the failed statement reports affected rows
 )
 
 // TimeLimit is the kind of time limit of a statement.
@@ -53,7 +54,7 @@ func PropertiesOf(s Statement) Properties {
 	case *Insert, *CreateChildTables:
 		return Properties{Effect: AddsRows, Atomicity: Stepwise}
 	case *InsertSelect:
-		return Properties{Effect: AddsRows, Atomicity: Stepwise, TimeLimit: PerStep}
+		return Properties{Atomicity: Counted, TimeLimit: PerStep}
 	case *CreateTable:
 		return Properties{Atomicity: Deferred, TimeLimit: SchemaWait, Idempotent: s.IfNotExists}
 	case *AlterTable, *ExtendStables:

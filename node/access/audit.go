@@ -19,8 +19,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
-// This file writes the audit log: one record for each change other than an INSERT or the creation
-// of child tables, and one for each denied request. Some repetitions are omitted (see auditLog). To
+// This file writes the audit log: one record for each change other than an INSERT of values or the
+// creation of child tables, and one for each denied request. Some repetitions are omitted (see auditLog). To
 // keep an account from flooding the log, its changes are delayed and its refusals are capped.
 // Root is never delayed. auditLog.mu guards all state.
 
@@ -247,6 +247,8 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 	switch q := q.(type) {
 	case sql.Change:
 		return []string{objectName(s, q.Target())}
+	case *sql.InsertSelect:
+		return []string{objectName(s, q.Table)}
 	case *sql.Undelete:
 		return []string{objectName(s, q.Table)}
 	case *sql.CreateStream:

@@ -281,7 +281,11 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		}
 	}
 
-	e.access.AuditStatement(s, parsed, err)
+	if properties.Atomicity == sql.Counted && result != nil && result.Affected > 0 {
+		e.access.AuditStatement(s, parsed, nil) // the rows remain, whatever the error
+	} else {
+		e.access.AuditStatement(s, parsed, err)
+	}
 	if err != nil {
 		if ctxErr := ctx.Err(); ctxErr != nil {
 			return nil, ctxErr // the caller has cancelled the statement
