@@ -45,6 +45,8 @@ func (p *Permit) Check(ctx context.Context) error {
 		return nil
 	case !u.SameLogin(was):
 		return &denial{reason: "the account or its password has changed during the request; log in again"}
+	case c.isLoggedOut(s):
+		return &denial{reason: "the token was logged out during the request; log in again"}
 	case u.Retains(was) && !lostSysinfo:
 		return nil
 	}

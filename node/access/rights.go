@@ -57,6 +57,13 @@ func (c *Controller) recheckAfterRefresh(
 	return err
 }
 
+// Holds reports whether a session has a right that concerns no database. Unlike Allow, it neither waits nor logs.
+func (c *Controller) Holds(ctx context.Context, s Session, right sql.Right) bool {
+	return c.check(ctx, s, RequestName(""), []sql.Permission{{Right: right}}) == nil
+}
+
+func (c *Controller) isLoggedOut(s Session) bool { return c.cluster.View().IsLoggedOut(s.TokenID) }
+
 // errLoginRevoked is not a denial, because a collector would discard the points for which it lacks a right.
 var errLoginRevoked = fmt.Errorf("%w: the account or its password has changed since the request began; log in again", outcome.ErrNotRun)
 
@@ -68,7 +75,7 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 	}
 
 	u, known := c.cluster.View().User(s.User)
-	if s.isRevoked(u) {
+	if s.isRevoked(u) || c.isLoggedOut(s) {
 		return errLoginRevoked
 	}
 	if u.Super {
@@ -186,7 +193,7 @@ func (e *ReadOnlyError) Unwrap() error {
 // AllowsAllTables reports whether the session may insert into all tables of the database.
 func (c *Controller) AllowsAllTables(s Session, database string) bool {
 	u := c.UserOf(s)
-	return !s.isRevoked(u) && u.MayInsert(database, "", "")
+	return !s.isRevoked(u) && !c.isLoggedOut(s) && u.MayInsert(database, "", "")
 }
 
 // MayRead reports whether Allow would let the session read a table. It logs no denial.

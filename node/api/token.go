@@ -18,8 +18,8 @@ import (
 )
 
 // This file issues and checks login tokens. A token is signed with the cluster secret and is not
-// stored, so every host accepts it. It ends when it expires, or when the secret or the user's
-// password changes.
+// stored, so every host accepts it. It ends when it expires, when it is logged out (logout.go), or when
+// the secret or the user's password changes.
 //
 // Invariant: a display token is accepted only while its account may do nothing but read. A later
 // GRANT therefore cannot turn the token on an unattended screen into one that changes data.
@@ -57,7 +57,12 @@ func (a *Authenticator) issueToken(ctx context.Context, s access.Session, kind t
 	}
 
 	a.logFor(user).Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)), "display", kind == displayToken)
-	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(lifetime).Unix()))
+
+	// After a flood of logouts, a token with the usual expiry could be among those that have ended.
+	ended := a.logoutsOf(meta.TokenOwner{User: user, Display: kind == displayToken})
+	expires := max(time.Now().Add(lifetime).Unix(), ended.Until+1)
+
+	b := binary.BigEndian.AppendUint64(nil, uint64(expires))
 	var nonce [8]byte
 	rand.Read(nonce[:])
 	b = append(append(b, nonce[:]...), user...)
@@ -80,41 +85,68 @@ func (a *Authenticator) tokenMAC(kind tokenKind, body []byte, account meta.User)
 // An expired, revoked or forged token yields ErrAuthFailed. A string that fits neither format and
 // is not URL-safe base64 yields ErrAuthTaosd.
 func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.Session, err error) {
-	var claimed string // the token's user, if enabled; no other bytes of a token are logged
-	b, err := base64.RawURLEncoding.DecodeString(token)
-	if err == nil && len(b) > tokenOverhead {
-		body, sum := b[:len(b)-16], b[len(b)-16:]
-		account := a.users.User(string(body[16:]))
-		if account.Enabled {
-			claimed = account.Name
-		}
-		isLogin := hmac.Equal(sum, a.tokenMAC(loginToken, body, account))
-		isDisplay := !isLogin && hmac.Equal(sum, a.tokenMAC(displayToken, body, account))
-		if account.Enabled && (isLogin || isDisplay) {
-			// The account was read-only when the token was issued, but it may have gained rights since.
-			if isDisplay && !account.OnlyReads() {
-				a.logRefusedToken(ctx, claimed, "the account of a display may do more than read")
-				return s, ErrAuthFailed
-			}
-			if time.Now().Unix() >= int64(binary.BigEndian.Uint64(body)) {
-				a.logRefusedToken(ctx, claimed, "expired")
-				return s, ErrAuthFailed
-			}
-			s, err = a.accept(ctx, account)
-			s.Token = true
-			return s, err
-		}
+	id, account, err := a.verifyToken(token)
+	if err == nil {
+		return a.acceptToken(ctx, id, account)
 	}
 
 	if user, password, ok := decodeTDengineToken(token); ok {
 		return a.Login(ctx, user, password)
 	}
 
-	a.logRefusedToken(ctx, claimed, "invalid or revoked")
+	a.logRefusedToken(ctx, account.Name, "invalid or revoked") // no other bytes of a token are logged
+	return s, err
+}
+
+// verifyToken checks the format and the MAC of a token, and fails with the errors of checkToken. Even then,
+// account is the one that the token names, if that is enabled.
+func (a *Authenticator) verifyToken(token string) (id meta.Token, account meta.User, err error) {
+	b, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
-		return s, ErrAuthTaosd
+		return id, account, ErrAuthTaosd
 	}
-	return s, ErrAuthFailed
+	if len(b) <= tokenOverhead {
+		return id, account, ErrAuthFailed
+	}
+
+	body, sum := b[:len(b)-16], b[len(b)-16:]
+	account = a.users.User(string(body[16:]))
+	isLogin := hmac.Equal(sum, a.tokenMAC(loginToken, body, account))
+	isDisplay := !isLogin && hmac.Equal(sum, a.tokenMAC(displayToken, body, account))
+	if !account.Enabled {
+		return id, meta.User{}, ErrAuthFailed
+	}
+	if !isLogin && !isDisplay {
+		return id, account, ErrAuthFailed
+	}
+
+	id.TokenOwner = meta.TokenOwner{User: account.Name, Display: isDisplay}
+	id.TokenID = meta.TokenID{Expires: int64(binary.BigEndian.Uint64(body)), Nonce: binary.BigEndian.Uint64(body[8:])}
+	return id, account, nil
+}
+
+// acceptToken completes the login with a verified token, unless that has ended.
+func (a *Authenticator) acceptToken(ctx context.Context, id meta.Token, account meta.User) (access.Session, error) {
+	var refusal string
+	switch {
+	case id.Display && !account.OnlyReads(): // the account has gained rights since the token was issued
+		refusal = "the account of a display may do more than read"
+	case time.Now().Unix() >= id.Expires:
+		refusal = "expired"
+	case a.isLoggedOut(id):
+		refusal = "logged out"
+	}
+	if refusal != "" {
+		a.logRefusedToken(ctx, account.Name, refusal)
+		return access.Session{}, ErrAuthFailed
+	}
+
+	s, err := a.accept(ctx, account)
+	s.Token, s.TokenID = true, id
+	if conn, _ := ctx.Value(connKey{}).(*clientConn); conn != nil { // for checkLogin
+		conn.loginValid.Store(new(func() bool { return a.isCurrent(account) && !a.isLoggedOut(id) }))
+	}
+	return s, err
 }
 
 func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string) {

@@ -94,7 +94,15 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 		programs.Await(t, "root's login is shared "+when, func() bool { return c.metric(h, "tnode_verified_accounts") > 0 })
 		c.checkWrites(when, h, collectors)
 	}
+	withToken := func(h *programs.Process, path, body string) (status int, answer string) {
+		r, _ := http.NewRequest(http.MethodPost, "http://"+h.HTTP+path, strings.NewReader(body))
+		r.Header.Set("Authorization", "Taosd "+token[1])
+		return testhost.Do(t, r)
+	}
 	restart("with one host upgraded", b, now)
+	if status, answer := withToken(b, "/api/v1/logout", ""); status != http.StatusServiceUnavailable || !strings.Contains(answer, "upgrade") {
+		t.Errorf("a logout that the old host cannot enforce: status %d, %s", status, answer)
+	}
 	collectors = append(collectors, c.addCollector(now, b, "newer"))
 	c.checkWrites("with a new password at the old host", a, collectors)
 	restart("after the old host has restarted", a, before)
@@ -106,10 +114,12 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 	c.awaitHealthy()
 	c.checkWrites("at the new level", a, collectors)
 	c.awaitFastHashes(len(collectors))
-	r, _ := http.NewRequest(http.MethodPost, "http://"+a.HTTP+"/rest/sql", strings.NewReader("SHOW DATABASES"))
-	r.Header.Set("Authorization", "Taosd "+token[1])
-	if _, answer := testhost.Do(t, r); !strings.Contains(answer, "plant") {
+	if _, answer := withToken(a, "/rest/sql", "SHOW DATABASES"); !strings.Contains(answer, "plant") {
 		t.Errorf("a token of the previous release: %s", answer)
+	}
+	withToken(a, "/api/v1/logout", "")
+	if _, answer := withToken(b, "/rest/sql", "SHOW DATABASES"); !strings.Contains(answer, "Authentication failure") {
+		t.Errorf("that token after its logout: %s", answer)
 	}
 
 	for _, p := range c.Processes() {

@@ -57,7 +57,7 @@ func readAccessRules(t *testing.T) []accessRule {
 // every request. Root goes last, because its requests all take effect.
 func TestAccessControlTable(t *testing.T) {
 	t.Parallel()
-	c := testhost.Start(t)
+	c := testhost.Start(t, "remoteAdmission 1")
 	h := c.Hosts[0]
 	c.Exec(
 		"CREATE DATABASE plant", "CREATE STABLE plant.pumps (ts TIMESTAMP, v INT) TAGS (n INT)",

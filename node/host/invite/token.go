@@ -78,7 +78,7 @@ func redeem(setting string, secret []byte, caller id.UUID, now time.Time) (strin
 	err := json.Unmarshal([]byte(setting), &stored)
 	switch {
 	case err != nil, subtle.ConstantTimeCompare(stored.Hash, hash(secret)) != 1:
-		return "", errors.New("the token is wrong, or a newer one has replaced it: " + remedy)
+		return "", errors.New("the token is wrong, or a newer one or a change of the secret has ended it: " + remedy)
 	case !stored.UsedBy.IsZero() && stored.UsedBy != caller:
 		return "", errors.New("another host has already used the token: " + remedy)
 	case now.After(stored.Expires):

@@ -124,6 +124,9 @@ func All() []command.Command {
 		command.CreateUser{Name: "line2", Hash: testHash, FastHash: meta.FastHash(testHash, "one")},
 		command.AlterUser{Name: "line2", Hash: testHash, FastHash: meta.FastHash(testHash, "two"), Replaces: testHash},
 		command.AddFastHashes{Accounts: []command.CheckedPassword{{User: "far", Hash: testHash, FastHash: meta.FastHash(testHash, "three")}}},
+		command.LogOut{Token: meta.Token{
+			TokenOwner: meta.TokenOwner{User: "far", Display: true}, TokenID: meta.TokenID{Expires: Start.Unix() + 3600, Nonce: 1 << 63},
+		}},
 	})
 }
 

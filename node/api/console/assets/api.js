@@ -43,10 +43,20 @@ export async function logIn(user, password, display) {
   localStorage.login = JSON.stringify({ user, token, display });
 }
 
-/** Removes the token from this browser, and the saved statement from this tab. */
-export function logOut() {
+/**
+ * Removes the token from this browser, and the saved statement from this tab. Then it ends the token on the hosts,
+ * and throws a RequestError if they may still accept it.
+ */
+export async function logOut() {
+  const { token } = login();
   delete localStorage.login;
   sessionStorage.clear();
+  stale = undefined;
+  try {
+    await send('api/v1/logout', `Taosd ${token}`, { method: 'POST', keepalive: true });
+  } catch (error) {
+    if (error.status !== 401) throw error; // 401: the token had already ended
+  }
 }
 
 /** Returns the JSON response of a path below /api/v1. */
@@ -106,11 +116,11 @@ async function request(path, options) {
 }
 
 /** Returns the JSON body of a successful response. It throws a RequestError for any other outcome. */
-async function send(path, authorization, { method, body, signal = AbortSignal.timeout(defaultTimeoutMs) }) {
+async function send(path, authorization, { method, body, keepalive, signal = AbortSignal.timeout(defaultTimeoutMs) }) {
   const headers = { Authorization: authorization, 'X-Requested-With': 'tnode-console', Prefer: 'stale' };
   let response, result;
   try {
-    response = await fetch(path, { method, body, signal, headers, cache: 'no-store' });
+    response = await fetch(path, { method, body, keepalive, signal, headers, cache: 'no-store' });
     const text = await readText(response);
     if (!response.headers.get('Content-Type')?.includes('json')) throw new RequestError(response.status, text.trim());
     result = JSON.parse(quoteLargeIntegers(text));

@@ -160,9 +160,24 @@ byId('login').onsubmit = async (event) => {
     update(byId('banner'), notice('bad', 'Cannot log in: ', error.message));
   }
 };
-byId('logout').onclick = () => {
-  api.logOut();
-  location.reload();
+byId('logout').onclick = async () => {
+  const user = api.currentUser();
+  const validity = api.isDisplay() ? 'for years' : 'for up to an hour';
+  const ended = api.logOut();
+  navigate();
+  byId('login').hidden = true; // the reload would interrupt the next login
+  update(byId('stale'));
+  update(byId('banner'), notice('info', 'Logging out…'));
+  try {
+    await ended;
+    location.reload();
+  } catch (error) { // a reload would lose the message, and the host may be down
+    navigate();
+    update(byId('banner'), notice('bad',
+      html('h2', null, 'You are logged out only in this browser'),
+      html('p', null, `The cluster has not confirmed the end of your login: ${error.message}`),
+      html('p', null, `A copy of its token may stay valid ${validity}. A new password for ${user} ends all logins of that account.`)));
+  }
 };
 // api.js dispatches this event when the host refuses the token.
 addEventListener('loginended', () => {
