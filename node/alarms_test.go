@@ -37,7 +37,7 @@ func TestAlarms(t *testing.T) {
 	if want := fmt.Sprintf("bring back dnode 2 (%s)", b.Peer); !strings.Contains(strings.Join(next, "\n"), want) {
 		t.Errorf("no action contains %q:\n%s", want, strings.Join(next, "\n"))
 	}
-	if want := `tnode_alarm{code="ASYNC",level="warning",object="database d"} 1`; !strings.Contains(testhost.Metrics(t, a), want) {
+	if want := `tnode_alarm{code="ASYNC",level="warning",object="database ***"} 1`; !strings.Contains(testhost.Metrics(t, a), want) {
 		t.Errorf("the metrics lack %s", want)
 	}
 	b.Start()

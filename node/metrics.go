@@ -1,6 +1,7 @@
 package node
 
 import (
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -48,18 +50,42 @@ func (n *Node) collectHost(t *api.Scrape) {
 		func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
-// collectAlarms writes the alarms as metrics.
-func (n *Node) collectAlarms(t *api.Scrape) {
+// alarmMetrics returns the function that selects the alarm metrics for a request. An account that may run
+// SHOW ALARMS gets the same objects. Any other caller gets publicObject. That includes one whose login fails:
+// a refusal would make Prometheus report a running host as down, and hide its alarms.
+func (n *Node) alarmMetrics(auth *api.Authenticator) func(*http.Request) api.Collectors {
+	return func(r *http.Request) api.Collectors {
+		object := publicObject
+		if s, err := auth.Authenticate(r); err == nil && n.services.Access.Holds(r.Context(), s, sql.RightSysinfo) {
+			masker := n.host.View().Masker(s.User)
+			object = func(f alarm.Finding) string { return masker.ForAlarm(f.Code)(f.Object) }
+		}
+		return api.Collectors{func(t *api.Scrape) { n.collectAlarms(t, object) }}
+	}
+}
+
+// publicObject returns the object of an alarm without the name of a database, of anything in one, or of an account.
+// Unlike a meta.Masker, it also hides the name of a database that this cluster does not have.
+func publicObject(f alarm.Finding) string {
+	switch kind, _, _ := strings.Cut(f.Object, " "); kind {
+	case "database", "stream", "alarm", "user":
+		return kind + " ***"
+	}
+	return f.Object
+}
+
+// collectAlarms writes the alarms as metrics. Alarms for which objectOf returns the same text share a series.
+func (n *Node) collectAlarms(t *api.Scrape, objectOf func(alarm.Finding) string) {
 	list := n.alarms.Alarms()
 	t.Gauge("tnode_alarm", "1 for each active alarm; tnode help reference/alarms explains the codes.")
 	count := map[alarm.Level]int{}
-	written := map[alarm.Finding]bool{}
+	written := map[[3]string]bool{}
 	for _, x := range list {
 		count[x.Level]++
-		object, _, _ := strings.Cut(x.Object, meta.SenderPrefix) // metrics need no login, so they name no account
-		if key := (alarm.Finding{Code: x.Code, Object: object}); !written[key] {
+		code, level, object := string(x.Code), x.Level.String(), objectOf(x.Finding)
+		if key := [3]string{code, level, object}; !written[key] {
 			written[key] = true
-			t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", object)
+			t.Sample(1, "code", code, "level", level, "object", object)
 		}
 	}
 	t.Gauge("tnode_alarms", "Active alarms, by level.")

@@ -40,7 +40,7 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 	for _, s := range []string{"INSERT INTO t", "insert into u", "Select 1", "select wrong", "use d", ""} {
 		_, _ = times.Run(t.Context(), access.Session{}, []byte(s))
 	}
-	m := api.Metrics(slog.New(slog.DiscardHandler), times.seconds)
+	m := api.Metrics(slog.New(slog.DiscardHandler), nil, times.seconds)
 	w := httptest.NewRecorder()
 	m.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for _, want := range []string{
@@ -115,7 +115,7 @@ func TestAlarmMetrics(t *testing.T) {
 			}
 			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2"}}, status.Overview{}
 		}}}
-		metrics := api.Metrics(log, api.Collectors{n.collectAlarms})
+		metrics := api.Metrics(log, nil, api.Collectors{func(t *api.Scrape) { n.collectAlarms(t, publicObject) }})
 		scrape := func() string {
 			w := httptest.NewRecorder()
 			metrics.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))

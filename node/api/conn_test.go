@@ -292,7 +292,7 @@ func TestScrapesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		finish := make(chan struct{})
 		defer close(finish)
-		h := Metrics(discardLog, Collectors{func(*Scrape) { <-finish }})
+		h := Metrics(discardLog, nil, Collectors{func(*Scrape) { <-finish }})
 		for range 4 {
 			go h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil))
 		}

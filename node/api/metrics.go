@@ -3,6 +3,7 @@ package api
 // This file serves the two diagnostic endpoints of a host: Prometheus metrics and Go profiles.
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"net/http/pprof"
@@ -17,13 +18,32 @@ import (
 
 // Metrics returns the handler of /metrics. It serves the metrics of the Go runtime, of the process
 // and of the given collectors. A duplicate sample is logged and omitted.
-func Metrics(log *slog.Logger, list ...prometheus.Collector) http.Handler {
+//
+// forCaller, unless it is nil, returns further collectors, whose samples depend on the sender of a request. It may wait,
+// for example to check a password.
+func Metrics(log *slog.Logger, forCaller func(*http.Request) Collectors, list ...prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(append(list, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
-	return connlimit.Bounded(promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+	options := promhttp.HandlerOpts{
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), ErrorHandling: promhttp.ContinueOnError,
 		DisableCompression: true, // anyone may scrape, and a compressor needs about 1 MiB
+	}
+
+	type collectorsKey struct{}
+	bounded := connlimit.Bounded(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		own := prometheus.NewRegistry()
+		collectors, _ := r.Context().Value(collectorsKey{}).(Collectors)
+		own.MustRegister(collectors)
+		promhttp.HandlerFor(prometheus.Gatherers{registry, own}, options).ServeHTTP(w, r)
 	}))
+	if forCaller == nil {
+		return bounded
+	}
+
+	// A request that waits for its password's turn must not occupy one of the few places of bounded.
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		bounded.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), collectorsKey{}, forCaller(r))))
+	})
 }
 
 // Collectors is a prometheus.Collector for values that are read from the host's state during a

@@ -96,7 +96,7 @@ func TestGracefulShutdown(t *testing.T) {
 
 // Invalid UTF-8 or a duplicate sample does not hide the other metrics.
 func TestMetrics(t *testing.T) {
-	m := Metrics(slog.New(slog.DiscardHandler), Collectors{func(s *Scrape) {
+	m := Metrics(slog.New(slog.DiscardHandler), nil, Collectors{func(s *Scrape) {
 		s.Counter("a_total", "The number of a.")
 		s.Sample(1, "group", "\xff", "why", "invalid UTF-8")
 		s.Sample(3, "group", "2", "why", `say "no"`)
