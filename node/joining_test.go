@@ -38,7 +38,7 @@ func TestCopiedConfiguration(t *testing.T) {
 		if third.CountLog("--replace") > 0 {
 			t.Error("the third host advises a replacement")
 		}
-		checkRejected(t, c, "RESTORE DNODE "+dnode, 0x03D3, "nothing to restore")
+		checkRejected(t, programs.DialSocket(t, a), "RESTORE DNODE "+dnode, 0x03D3, "nothing to restore")
 		awaitInSync(t, c)
 		third.Stop()
 	}
@@ -73,7 +73,7 @@ func TestDroppedHostRejectsStatements(t *testing.T) {
 	a := testhost.NewHost(t, "", arb.Peer).Start()
 	b := testhost.NewHost(t, a.Peer, arb.Peer).Start()
 	c := dial(t, a)
-	query(t, c, "CREATE DNODE '"+b.Peer+"'")
+	programs.Admit(t, a, b)
 	await(t, "the second host joins", func() bool { return isDnodeReady(t, c, "2") })
 	query(t, c, "CREATE DATABASE d REPLICA 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
@@ -103,7 +103,7 @@ func TestRestartWithoutCachedView(t *testing.T) {
 		h.Start()
 	}
 	awaitServing(t, a)
-	query(t, dial(t, a), "CREATE DNODE '"+b.Peer+"'")
+	programs.Admit(t, a, b)
 	awaitServing(t, b)
 	view := filepath.Join(b.Dir, "data", "view")
 	await(t, "the view is cached", func() bool { _, err := os.Stat(view); return err == nil })
@@ -150,7 +150,7 @@ func TestRestoreDnode(t *testing.T) {
 		}
 		checkRejected(t, onOther, "DROP DNODE "+x.dnode, 0x0334, alarm.ReplaceHost)
 		insertRows(t, onOther, rows+10, rows+20)
-		programs.RestoreDnode(t, onOther, x.dnode)
+		programs.RestoreDnode(t, x.other, x.dnode)
 		awaitInSync(t, onOther)
 		awaitIdle(t, onOther)
 		rows += 20
@@ -176,7 +176,7 @@ func TestAdviceForOneMnodeWorks(t *testing.T) {
 	a, b := pair.Hosts[0].Start(), pair.Hosts[1].Start()
 	awaitServing(t, a)
 	c := dial(t, a)
-	query(t, c, "CREATE DNODE '"+b.Peer+"'")
+	programs.Admit(t, a, b)
 	awaitServing(t, b)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	alarms := func() string { return fmt.Sprint(query(t, c, "SHOW ALARMS").Data) }

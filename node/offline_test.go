@@ -22,7 +22,7 @@ func TestOfflineReasons(t *testing.T) {
 	awaitServing(t, a)
 	c := dial(t, a)
 	for _, endPoint := range []string{misconfigured.Peer, founder.Peer, typo + ":6030"} {
-		query(t, c, "CREATE DNODE '"+endPoint+"'"+meta.ProofClause(endPoint, id.UUID{1}))
+		query(t, testhost.DialSocket(t, a), "CREATE DNODE '"+endPoint+"'"+meta.ProofClause(endPoint, id.UUID{1}))
 	}
 	keys := "electionTimeout '600' (master: '500')"
 	for why, advice := range map[string][]string{

@@ -129,7 +129,7 @@ func TestRefusedHostChangesNothing(t *testing.T) {
 	want := clusterSettings(t, a)
 	third := testhost.NewHost(t, a.Peer, arb.Peer, "timezone UTC-11", "keep 7", "balance 0").Start()
 	onThird := testhost.DialSocket(t, third)
-	query(t, c, "CREATE DNODE '"+third.Peer+"'")
+	programs.Admit(t, a, third)
 	awaitRefusal := func() {
 		t.Helper()
 		await(t, "the host is refused", func() bool {
@@ -166,7 +166,7 @@ func TestReplacementChangesNothing(t *testing.T) {
 	want := clusterSettings(t, b)
 	a.Stop() // its file has set the values
 	wipe(t, a)
-	programs.RestoreDnode(t, c, "1")
+	programs.RestoreDnode(t, b, "1")
 	a.Configure("secondEp "+b.Peer, "keep 7", "balance 0", "numOfMnodes 1", "offlineThreshold 5", "maxFutureTime 2h", "alertCommand /bin/true")
 	awaitServing(t, a.Start())
 	pair.AwaitJoined() // the cluster now has the new host's first file

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
 // A Scenario selects what the demo shows. Only Failover has a live view.
@@ -200,10 +201,27 @@ func (s *scenario) admit(ctx context.Context, others ...*process) error {
 		return s.withLog(err, a)
 	}
 	s.logf("console: %s", consoleHelp(a))
-	for _, h := range others {
-		if err := s.exec(ctx, "CREATE DNODE '"+h.listen+"'"); err != nil {
-			return err
+	return s.createDnodes(ctx, others...)
+}
+
+// createDnodes runs CREATE DNODE on the Unix socket of dnode 1, because a password cannot admit a host.
+func (s *scenario) createDnodes(ctx context.Context, hosts ...*process) error {
+	member := s.rig.hosts[0]
+	config := client.DefaultConfig()
+	config.EndPoints, config.User = []string{member.http}, ""
+	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, member.data) }
+	local, err := client.New(config)
+	if err != nil {
+		return err
+	}
+	defer local.Close()
+
+	for _, h := range hosts {
+		statement := "CREATE DNODE '" + h.listen + "'"
+		if _, err := local.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("%s: %w", statement, err)
 		}
+		s.logf("%s", statement)
 	}
 	return nil
 }

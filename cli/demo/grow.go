@@ -70,10 +70,8 @@ func (s *scenario) runPhases(ctx context.Context) ([]phase, error) {
 	if err := s.start(s.rig.hosts[2:]...); err != nil {
 		return nil, err
 	}
-	for _, h := range s.rig.hosts[2:] {
-		if err := s.exec(ctx, "CREATE DNODE '"+h.listen+"'"); err != nil {
-			return nil, err
-		}
+	if err := s.createDnodes(ctx, s.rig.hosts[2:]...); err != nil {
+		return nil, err
 	}
 	s.logf("from here on, only SHOW statements are run")
 	moving, err := s.watchMoves(ctx)

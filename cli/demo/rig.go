@@ -40,6 +40,7 @@ type process struct {
 	keep   bool   // the process outlives the demo
 	listen string // peer address
 	http   string // HTTP address
+	data   string // data directory of a data host
 
 	cmd  *exec.Cmd     // nil if not running
 	done chan struct{} // closed when the process exits
@@ -85,14 +86,14 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 		serverIndex, httpIndex, gossipIndex := first, first+1, first+2
 		h := &process{
 			name: fmt.Sprint("dnode ", i+1), keep: keep, path: tnode, args: []string{"start", "-c", file},
-			listen: at(serverIndex), http: at(httpIndex), log: filepath.Join(dir, name+".log"),
+			listen: at(serverIndex), http: at(httpIndex), log: filepath.Join(dir, name+".log"), data: filepath.Join(dir, name),
 		}
 		r.hosts[i] = h
 
 		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\n"+
 			"serverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
 			r.hosts[0].listen, ports[serverIndex], ports[httpIndex], ports[gossipIndex],
-			filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
+			h.data, filepath.Join(dir, name+"-log"))
 		if len(sites) > 0 {
 			text += "labels dc=" + sites[i] + "\n"
 		}

@@ -38,7 +38,7 @@ func TestInit(t *testing.T) {
 	want.FirstEp, want.SecondEp, want.FQDN = "203.0.113.1:6030", machine+":6030", machine
 	want.Arbitrator, want.DataDir, want.DebugFlag = "w.invalid:6042", "/srv/rows", 135
 	want.Replica, want.Labels = 2, "dc=a,rack=1"
-	want.DefaultPassword, want.RemoteAdmission = false, false
+	want.DefaultPassword = false
 	if got != want || !strings.HasPrefix(string(b), "# ours\n") {
 		t.Errorf("got\n%s", b)
 	}

@@ -44,7 +44,7 @@ type Config struct {
 
 	PlainClients string // addresses and subnets that may use plain HTTP despite TLS (see AdmitsPlain); default none
 
-	RemoteAdmission bool // CREATE DNODE and RESTORE DNODE are accepted from the network; default true
+	RemoteAdmission bool // CREATE DNODE and RESTORE DNODE are accepted from the network; default false
 	DefaultPassword bool // root starts with the public default password in a cluster that this host bootstraps; default true
 
 	DataDir string // default /var/lib/tnode
@@ -211,6 +211,8 @@ func (c Config) Inherited() (list []Setting) {
 		switch {
 		case k.kind == kindPath, slices.Contains(hostKeys, k.name):
 		case isStored && !stored.AtStart && k.kind != kindArbitrators:
+		case k.name == "remoteAdmission" && c.TrustsOtherHosts(): // the line means more than the default
+			list = append(list, Setting{k.name, k.get()})
 		case k.get() == defaults[i].get():
 			list = append(list, Setting{Key: k.name})
 		default:

@@ -505,9 +505,10 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Removes a pipe and releases the WAL retained for it. Both clusters keep the rows that they have.",
 	Examples: []string{"DROP PIPE ab"},
 }, {
-	Name:        "CREATE DNODE",
-	Syntax:      "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
-	Text:        "Admits a data host to the cluster. The waiting host logs this statement, including its proof.",
+	Name:   "CREATE DNODE",
+	Syntax: "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
+	Text: "Admits a data host to the cluster. The waiting host logs this statement, including its proof. " +
+		"Run it in tnode sql on a member.",
 	Examples:    []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
 	Unsupported: []string{"CREATE MNODE ON DNODE 2"},
 }, {

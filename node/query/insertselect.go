@@ -16,8 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
-// This file runs INSERT ... SELECT as a series of ordinary writes. The statement is not atomic. A row
-// replaces the one with its timestamp, so a statement that has failed can be repeated.
+// This file runs INSERT ... SELECT as a series of ordinary writes. The statement is not atomic. Nor is it
+// idempotent if it reads its target: a repetition sees the rows that a failed attempt has written.
 
 // insertResult writes all pages of result to the table of q, and turns result into their row count.
 func (s *selection) insertResult(ctx context.Context, q *sql.InsertSelect, result *Result) error {

@@ -139,11 +139,11 @@ func (r *Resolver) DatabaseDefaults(v *meta.View) []sql.Setting {
 
 // AlertCommand returns the program that this host may run for alerts, or "". configDir has its file.
 //
-// With remoteAdmission, a super user could admit a machine whose file names any program, such as a shell.
-// The host then runs only a program that its own root has chosen: in its file, or by placing it in configDir.
+// With remoteAdmission, a super user could admit a machine whose file names any program, such as a shell. Unless
+// the file rules that out, the host runs only a program that its own root has chosen: in its file, or by placing it in configDir.
 func (r *Resolver) AlertCommand(v *meta.View, configDir string) (string, error) {
 	path := r.Config(v).AlertCommand
-	if path == "" || path == r.file["alertCommand"] || !r.started.RemoteAdmission {
+	if path == "" || path == r.file["alertCommand"] || r.started.TrustsOtherHosts() {
 		return path, nil
 	}
 	if path != filepath.Join(configDir, filepath.Base(path)) {

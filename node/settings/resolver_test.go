@@ -108,19 +108,23 @@ func TestUpgradeKeepsArbitrator(t *testing.T) {
 // SQL can admit a host, so the setting alone must not choose a program.
 func TestAlertCommandOfAnotherHost(t *testing.T) {
 	for _, c := range []struct {
-		stored, own     string
-		remoteAdmission bool
-		runs            bool
+		stored, file string
+		runs         bool
 	}{
-		{"/bin/sh", "", true, false},
-		{"/bin/sh", "/opt/alert", true, false},
-		{"/etc/tnode/../../bin/sh", "", true, false},
-		{"/etc/tnode/alert", "", true, true},
-		{"/opt/alert", "/opt/alert", true, true},
-		{"/opt/alert", "", false, true},
+		{"/bin/sh", "", false},
+		{"/bin/sh", "# remoteAdmission 0", false},
+		{"/bin/sh", "remoteAdmission 1", false},
+		{"/bin/sh", "alertCommand /opt/alert", false},
+		{"/etc/tnode/../../bin/sh", "", false},
+		{"/etc/tnode/alert", "", true},
+		{"/opt/alert", "alertCommand /opt/alert", true},
+		{"/opt/alert", "remoteAdmission 0", true},
 	} {
-		file := conf.Default()
-		file.AlertCommand, file.RemoteAdmission = c.own, c.remoteAdmission
+		file, _, err := conf.Parse("tnode.cfg", strings.NewReader(c.file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		file.FileText = c.file
 		v := &meta.View{Settings: map[string]meta.Setting{"alertCommand": {Value: c.stored}}}
 		r, err := NewResolver(file, id.UUID{1}, v, nil)
 		if err != nil {

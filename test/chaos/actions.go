@@ -84,14 +84,17 @@ func (g *growScenario) add(ctx context.Context) error {
 	if err := errors.Join(g.Kill(name), g.Wipe(name), g.Configure(name, g.members[0], g.members[1]), g.Start(name)); err != nil {
 		return err
 	}
-	statement, err := g.AdmissionStatement(ctx, name)
-	if err != nil {
-		return err
-	}
-	err = g.execWithRetry(ctx, statement, errcode.DnodeExists)
+
+	attempt := g.random.IntN(len(g.members))
+	err = await(ctx, recoveryTimeout, func() error {
+		attempt++
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // that member may be down
+		defer cancel()
+		return g.Admit(ctx, g.members[attempt%len(g.members)], name)
+	})
 	g.members, g.running = append(g.members, name), append(without(g.running, name), name)
-	if refusedWith(err, errcode.DnodeExists) {
-		return nil // an earlier attempt succeeded
+	if err == nil {
+		logf("%s is admitted", name)
 	}
 	return err
 }

@@ -87,7 +87,7 @@ func TestPairGrowsToFourHosts(t *testing.T) {
 	checkRejected(t, cl.Client, "BALANCE VGROUP", 0x0334, "fewer than three data hosts")
 
 	for range 2 {
-		query(t, cl.Client, "CREATE DNODE '"+cl.AddHost().Start().Peer+"'")
+		programs.Admit(t, cl.Hosts[0], cl.AddHost().Start())
 	}
 	await(t, "all hosts have joined", cl.Ready)
 	cl.awaitPlan("reason", "dnode 4 is empty")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // cubeRows fills four blocks.
@@ -155,8 +156,9 @@ func TestAcceptLossAfterReplacingHost(t *testing.T) {
 	const accept = "ALTER DATABASE d ACCEPT LOSS"
 	checkRejected(t, onA, accept, errcode.Invalid, "may still have the rows")
 	b.Start()
+	local := programs.DialSocket(t, a)
 	await(t, "the host is restored", func() bool {
-		_, err := onA.Query(t.Context(), "RESTORE DNODE 2")
+		_, err := local.Query(t.Context(), "RESTORE DNODE 2")
 		return err == nil
 	})
 	await(t, "the loss is accepted", func() bool {

@@ -52,7 +52,7 @@ func TestDiverged(t *testing.T) {
 		stopped.Configure("secondEp " + kept.Peer)
 	}
 	stopped.Start()
-	programs.RestoreDnode(t, c, dnode)
+	programs.RestoreDnode(t, kept, dnode)
 	await(t, "the host has rejoined", func() bool { return columnHasOnly(t, c, "SHOW DNODES", "status", "ready") })
 	awaitIdle(t, c)
 	query(t, c, "ALTER DATABASE "+keptDatabase+" REPLICA 2") // so that the hosts can be compared

@@ -113,7 +113,7 @@ func TestClusterNumberTaken(t *testing.T) {
 	}
 	enrolImpostor(t, arb, id.Cluster(number), "10.0.0.1:6030")
 	b := testhost.NewHost(t, a.Peer, arb.Peer).Start()
-	query(t, c, "CREATE DNODE '"+b.Peer+"'")
+	programs.Admit(t, a, b)
 	await(t, "ARBITRATOR_REFUSES is raised", func() bool { return strings.Contains(activeAlarms(t, c), "ARBITRATOR_REFUSES arbitrator") })
 	rows := query(t, c, "SHOW DNODES")
 	if status, why := column(t, rows, "status"), column(t, rows, "offline reason"); status[len(status)-1] != "offline" || !strings.Contains(why[len(why)-1], "different secret") {

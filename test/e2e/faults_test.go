@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
@@ -59,8 +60,13 @@ func startLoad(t *testing.T, c *client.Client) *load.Load {
 // earlier attempt may have succeeded, so an error that contains "exist" counts as success.
 func (f *faultCluster) execWithRetry(statement string) {
 	f.T.Helper()
+	f.execWithRetryOn(f.Client, statement)
+}
+
+func (f *faultCluster) execWithRetryOn(c *client.Client, statement string) {
+	f.T.Helper()
 	await(f.T, statement, func() bool {
-		_, err := f.Client.Query(context.Background(), statement)
+		_, err := c.Query(context.Background(), statement)
 		var refused *client.Error
 		if err != nil && !errors.Is(err, client.ErrUnknownOutcome) && errors.As(err, &refused) && !refused.Temporary() {
 			return strings.Contains(err.Error(), "exist") || f.fatal(statement, err)
@@ -253,7 +259,7 @@ func (f *faultCluster) join() {
 	h := f.AddHost().Start()
 	f.dnodes[h] = fmt.Sprint(len(f.dnodes) + 1)
 	f.Client = dial(f.T, f.Hosts...)
-	f.execWithRetry("CREATE DNODE '" + h.Peer + "'")
+	f.execWithRetryOn(programs.DialSocket(f.T, f.Hosts[0]), "CREATE DNODE '"+h.Peer+"'")
 }
 
 // leave drops a random host. The first two hosts are never dropped, because the load writes through

@@ -138,7 +138,7 @@ func TestHalfOpenConnections(t *testing.T) {
 	awaitServing(t, a.Start())
 	b.Start()
 	c := dial(t, a, b)
-	query(t, c, "CREATE DNODE '"+b.Peer+"'")
+	programs.Admit(t, a, b)
 	await(t, "the second host has a replica of the metadata", func() bool { return columnHasOnly(t, c, "SHOW MNODES", "role", "master", "slave") })
 	query(t, c, "CREATE DATABASE d REPLICA 2")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")

@@ -227,7 +227,7 @@ func TestRemovedHostRefusesMarkedReads(t *testing.T) {
 	b.Stop()
 	c = dial(t, a)
 	third := testhost.NewHost(t, a.Peer, arbitrator.Peer, "maxRetryWaitTime 10s").Start()
-	query(t, c, "CREATE DNODE '"+third.Peer+"'")
+	programs.Admit(t, a, third)
 	await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
 	query(t, c, "DROP DNODE 2")
 	await(t, "the host is removed", func() bool { status, _ := dnodeStatus(t, c, "2"); return status == "" })

@@ -127,7 +127,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 	a.StopWith(syscall.SIGKILL)
 	wipe(t, a)
 	a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
-	programs.RestoreDnode(t, cb, "1")
+	programs.RestoreDnode(t, b, "1")
 	a.Start()
 	awaitInSync(t, cb)
 	insertRows(t, dial(t, a), 20, 25)

@@ -76,7 +76,7 @@ func TestReplicaCount(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := testhost.PairWithTable(t, fastMoveConfig...)
 	third := testhost.NewHost(t, a.Peer, arb.Peer, fastMoveConfig...).Start()
-	query(t, c, "CREATE DNODE '"+third.Peer+"'")
+	programs.Admit(t, a, third)
 	awaitServing(t, third)
 	for i, n := range []int{3, 2, 1, 2} {
 		insertRows(t, c, 5*i, 5*i+5)
@@ -125,7 +125,7 @@ func TestRestoreDnodeWithStaleDirectory(t *testing.T) {
 	awaitStaleError(t, b, "")
 	onA := dial(t, a)
 	insertRows(t, onA, 10, 20)
-	programs.RestoreDnode(t, onA, "2") // run first, as the error message advises
+	programs.RestoreDnode(t, a, "2") // run first, as the error message advises
 	b.Stop()
 	wipe(t, b)
 	b.Start()
@@ -150,7 +150,7 @@ func TestRestoreWithCrashes(t *testing.T) {
 		wipe(t, b)
 		b.Start()
 		onA := dial(t, a)
-		programs.RestoreDnode(t, onA, "2")
+		programs.RestoreDnode(t, a, "2")
 		await(t, "the host is admitted", func() bool { return strings.Contains(transactions(t, onA), "replica") || isDnodeReady(t, onA, "2") })
 		victim.StopWith(syscall.SIGKILL)
 		victim.Start()
@@ -185,7 +185,7 @@ func TestOfflineThreshold(t *testing.T) {
 	awaitInSync(t, c)
 
 	third := testhost.NewHost(t, a.Peer, arb.Peer, "offlineThreshold 5s").Start()
-	query(t, c, "CREATE DNODE '"+third.Peer+"'")
+	programs.Admit(t, a, third)
 	await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
 	query(t, c, "CREATE DATABASE e REPLICA 2 VGROUPS 3")
 	awaitIdle(t, c)
@@ -207,7 +207,7 @@ func TestOfflineThreshold(t *testing.T) {
 		t.Error("a removed host rejoined automatically")
 	}
 	await(t, "it raises an alarm about itself", func() bool { return third.CountLog("code=HOST_REMOVED") > 0 })
-	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too early: the directory has not been wiped
+	programs.Admit(t, a, third) // too early: the directory has not been wiped
 	awaitCell(t, c, "SHOW DNODES", "offline reason", "the data directory of a dropped dnode")
 	awaitCell(t, c, "SHOW ALARMS", "action", "move the contents of its dataDir aside, and add it")
 	if third.CountLog("code=NO_MASTER") > 0 {
@@ -284,7 +284,7 @@ func TestRestoreFromSnapshot(t *testing.T) {
 	load := randomWriter{client: onA}
 	load.writeUntilCompacted(t)
 	b.Start()
-	programs.RestoreDnode(t, onA, "2")
+	programs.RestoreDnode(t, a, "2")
 	await(t, "the snapshot is installed", func() bool { return b.CountLog("snapshot installed") > 0 })
 	load.write(t)
 	awaitInSync(t, c)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -14,19 +15,21 @@ func TestAllReplacedInAbsence(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := testhost.PairWithTable(t)
 	absent := testhost.NewHost(t, a.Peer, arb.Peer).Start()
-	query(t, c, "CREATE DNODE '"+absent.Peer+"'")
+	programs.Admit(t, a, absent)
 	await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
 	awaitIdle(t, c)
 	absent.Stop()
 	for dnode, h := range map[string]*process{"1": a, "2": b} {
 		h.Stop()
 		wipe(t, h)
+		other := a
 		if h == a {
+			other = b
 			a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
 		}
 		h.Start()
 		awaitCell(t, c, "SHOW DNODES", "offline reason", "new directory")
-		query(t, c, "RESTORE DNODE "+dnode)
+		query(t, programs.DialSocket(t, other), "RESTORE DNODE "+dnode)
 		await(t, "the host is restored and in sync", func() bool {
 			return isDnodeReady(t, c, dnode) && columnHasOnly(t, c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(t, c, "SHOW VGROUPS", "onlines", "2")
 		})

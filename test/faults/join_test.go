@@ -9,7 +9,8 @@ import (
 
 func TestJoinRequiresProof(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
-	if _, err := cl.clientFor(rig.A).Query(t.Context(), "CREATE DNODE 'c.example.com:6030'"); err == nil || !strings.Contains(err.Error(), "PROOF") {
-		t.Errorf("CREATE DNODE without a proof: %v", err)
+	body, err := cl.Post(t.Context(), cl.OverSocket(rig.A), rig.A, "CREATE DNODE 'c.example.com:6030'")
+	if rig.Succeeded(body) || !strings.Contains(body, "PROOF") {
+		t.Errorf("CREATE DNODE without a proof: %s, %v", body, err)
 	}
 }

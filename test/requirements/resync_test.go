@@ -97,7 +97,7 @@ func TestLargerCluster(t *testing.T) {
 		h := programs.NewHost(t, first.Peer, "")
 		h.Configure("numOfMnodes 3")
 		hosts = append(hosts, siteOf(t, h.Start()))
-		hosts[0].Run(t, "CREATE DNODE '"+h.Peer+"'")
+		programs.Admit(t, first, h)
 	}
 	a, b, c := hosts[0], hosts[1], hosts[2]
 	for _, h := range hosts {

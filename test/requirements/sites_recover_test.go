@@ -89,7 +89,8 @@ func TestRecoverSite(t *testing.T) {
 	})
 	step(t, "the restored site gets half of every group", func(t *testing.T) {
 		b2.AwaitCount(t, "plant", 160)
-		b2.Run(t, "RESTORE DNODE 1", "RESTORE DNODE 2")
+		programs.RestoreDnode(t, b2.Process, "1")
+		programs.RestoreDnode(t, b2.Process, "2")
 		a1.Configure("secondEp " + b2.Peer)
 		for _, p := range []*programs.Process{c.Arbitrator, a1.Process, a2.Process} {
 			if err := os.RemoveAll(filepath.Join(p.Dir, "data")); err != nil {
@@ -203,7 +204,8 @@ func TestRecoverOnLearner(t *testing.T) {
 	a.Write(t, "plant", 0, 80)
 	learner.Configure("labels dc=c")
 	learner.Start()
-	a.Run(t, `ALTER CLUSTER PLACEMENT '{"primary_site":"a","rules":[{"dc":"c","role":"learner"}]}'`, "CREATE DNODE '"+learner.Peer+"'")
+	a.Run(t, `ALTER CLUSTER PLACEMENT '{"primary_site":"a","rules":[{"dc":"c","role":"learner"}]}'`)
+	programs.Admit(t, a.Process, learner.Process)
 	programs.Await(t, "the learner has both groups", func() bool { return learner.CountLog("replica created") == 2 })
 	a.Await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
 	destroy(c.Hosts[:2]...)

@@ -56,7 +56,7 @@ func TestREST(t *testing.T) {
 		{"/rest/sql/plant", "insert into t values (now, 1, true, 'x', 1, 3000000000)", `{"code":534,`},
 		{"/rest/sql/plant", "select sum(site) from t", `{"code":`},
 		{"/rest/sql/plant", "select a.n from t a, t b", `{"code":`},
-		{"/rest/sql", "create dnode '" + h.Peer + "'", `{"code":816,`},
+		{"/rest/sql", "create dnode '" + h.Peer + "'", `{"code":9796,`},
 		{"/rest/sql", "create database two replica 2", `{"code":820,"desc":"more dnodes are needed`},
 		{"/rest/sql", "drop database plant", `{"code":0,`},
 		{"/rest/sql", "drop database plant", `{"code":904,`},

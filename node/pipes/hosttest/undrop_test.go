@@ -130,7 +130,7 @@ func TestRemovalAtVgroupThatMissedCreatePipe(t *testing.T) {
 	}
 	a := siteOf(t, first).Ready(t)
 	b := testsite.Start(t)
-	a.Run(t, "CREATE DNODE '"+second.Peer+"'")
+	programs.Admit(t, first, second)
 	a.AwaitRows(t, "SHOW DNODES", "id=2", "status=ready")
 	a.Create(t, "d", "VGROUPS 2 REPLICA 1")
 	a.Write(t, "d", 0, 8)

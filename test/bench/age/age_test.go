@@ -198,9 +198,10 @@ func (s *site) measureReplacement() {
 	lost.Stop()
 	s.must(os.RemoveAll(filepath.Join(lost.Dir, "data")))
 	lost.Start().AwaitLog("tnode join --replace")
+	local := programs.DialSocket(s.T, s.Hosts[0])
 	s.measure("replacing a host", s.Hosts, func() {
 		s.await("the new host is admitted", func() bool {
-			_, err := s.Client.Query(s.T.Context(), "RESTORE DNODE 2")
+			_, err := local.Query(s.T.Context(), "RESTORE DNODE 2")
 			return err == nil
 		})
 		s.await("the copy ends", func() bool { return len(s.query("SHOW TRANSACTIONS").Data) == 0 })

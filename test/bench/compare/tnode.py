@@ -41,9 +41,9 @@ class Tnode(Cluster):
 
         self.start("b")
         join = retry("the second host", lambda: re.findall(r"CREATE DNODE '.*?' PROOF '.*?'", self.machines.log("b").read_text())[0])
+        retry("its admission", lambda: run(*shell, "-s", join))
 
         statements = [
-            join,
             "CREATE DATABASE IF NOT EXISTS plant REPLICA 2 VGROUPS 1",
             "CREATE STABLE IF NOT EXISTS plant.readings (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (sensor INT)",
         ]

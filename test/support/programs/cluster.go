@@ -111,7 +111,7 @@ func (c *Cluster) join() {
 	serves := func(h *Process) bool { return AcceptsStatements(c.Client, h) }
 	Await(c.T, "the first host serves", func() bool { return serves(c.Hosts[0]) })
 	for _, h := range c.Hosts[1:] {
-		Query(c.T, c.Client, "CREATE DNODE '"+h.Peer+"'")
+		Admit(c.T, c.Hosts[0], h)
 	}
 	Await(c.T, "all hosts have joined", func() bool {
 		return c.Ready() && !slices.ContainsFunc(c.Hosts, func(h *Process) bool { return !serves(h) })

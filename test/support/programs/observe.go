@@ -133,8 +133,10 @@ func ActiveAlarms(t testing.TB, c *client.Client) string {
 }
 
 // RestoreDnode runs RESTORE DNODE for a host that has just stopped, as soon as the master has noticed that.
-func RestoreDnode(t testing.TB, c *client.Client, dnode string) {
+// It uses the Unix socket of member.
+func RestoreDnode(t testing.TB, member *Process, dnode string) {
 	t.Helper()
+	c := DialSocket(t, member)
 	AwaitSeen(t, "RESTORE DNODE "+dnode+" succeeds", func() (bool, string) {
 		_, err := c.Exec(t.Context(), "RESTORE DNODE "+dnode)
 		if err != nil && !strings.Contains(err.Error(), "is running at") {

@@ -89,9 +89,13 @@ func (r *Rig) clientConfig(names ...string) client.Config {
 
 // SQL runs one statement at a host and repeats it until it succeeds or ctx ends.
 func (r *Rig) SQL(ctx context.Context, name, statement string) error {
+	return r.repeat(ctx, http.DefaultClient, name, statement)
+}
+
+func (r *Rig) repeat(ctx context.Context, c *http.Client, name, statement string) error {
 	var last error
 	for ctx.Err() == nil {
-		if last = r.exec(ctx, name, statement); last == nil || strings.Contains(last.Error(), "exists") {
+		if last = r.exec(ctx, c, name, statement); last == nil || strings.Contains(last.Error(), "exists") {
 			return nil
 		}
 		select {
@@ -107,8 +111,8 @@ func (r *Rig) Post(ctx context.Context, c *http.Client, name, statement string) 
 	return postSQLAs(ctx, c, r.EndPoint(name), statement, r.RootPassword())
 }
 
-func (r *Rig) exec(ctx context.Context, name, statement string) error {
-	body, err := r.Post(ctx, http.DefaultClient, name, statement)
+func (r *Rig) exec(ctx context.Context, c *http.Client, name, statement string) error {
+	body, err := r.Post(ctx, c, name, statement)
 	if err == nil && !Succeeded(body) {
 		err = errors.New(body)
 	}

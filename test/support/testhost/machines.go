@@ -1,12 +1,9 @@
 package testhost
 
 import (
-	"context"
-	"net"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -53,10 +50,5 @@ func PairWithTable(t testing.TB, config ...string) (arbitrator, a, b *programs.P
 	return arbitrator, a, b, c
 }
 
-// DialSocket returns a client that is root on the Unix socket of h.
-func DialSocket(t testing.TB, h *programs.Process) *client.Client {
-	config := client.DefaultConfig()
-	config.User = ""
-	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, h.Dir+"/data") }
-	return programs.DialWith(t, config, h)
-}
+// DialSocket is programs.DialSocket.
+func DialSocket(t testing.TB, h *programs.Process) *client.Client { return programs.DialSocket(t, h) }
