@@ -85,6 +85,9 @@ func (a *Authenticator) logOut(r *http.Request, gate *memory.Gate) error {
 	if a.isLoggedOut(id) { // even if another host does not know it yet
 		a.logFor(s.User).Info("token logged out", "user", s.User, "from", s.Address, "display", id.Display)
 	}
+	if outcome.MayHaveTakenEffect(err) { // its text advises a retry, and the browser has dropped the token
+		return &outcome.CodedError{Code: outcome.Coded(err).Code, Text: "no master has answered in time"}
+	}
 	return err
 }
 
