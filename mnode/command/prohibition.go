@@ -15,7 +15,7 @@ type Prohibition struct {
 // a change of this list needs a feature level.
 func ProhibitionOf(c Command) (Prohibition, bool) {
 	switch c := c.(type) {
-	case DropUser, DropPipe:
+	case DropUser, DropPipe, LogOut:
 		return Prohibition{}, true
 	case AlterUser:
 		return Prohibition{}, c.Hash != "" || c.Account.disablesAny()

@@ -29,6 +29,8 @@ type Session struct {
 	// Login is the account as it was when the client's password or token was checked. It is nil for root on the
 	// Unix socket and for the host's own work, which need no password.
 	Login *meta.User
+	// TokenID identifies the token, if Token is true. Logging it out ends the session.
+	TokenID meta.Token
 
 	Permit *Permit // of the current statement; set by the query engine
 }

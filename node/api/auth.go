@@ -94,6 +94,7 @@ type Authenticator struct {
 	throttle loginThrottle
 	logins   *loginLog
 	senders  *senders.Table // set by NewSenders; may be nil
+	logouts  Logouts        // set by RegisterLogout; may be nil
 	secret   func() []byte  // cluster secret; makes tokens valid on every host
 	process  string         // random; distinguishes this Authenticator's LoginCursors from those before a restart
 	changed  loop.Signal    // mu.sequence has grown

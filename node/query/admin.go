@@ -225,7 +225,8 @@ func (e *Engine) resumeJob(ctx context.Context, job uint64) error {
 func (e *Engine) admitHost(s access.Session, run func() error) error {
 	if e.config.LocalAdmission && s.Address != access.SocketAddress {
 		return meta.Errorf(errcode.Denied,
-			"Permission denied: only root on a data host can admit a host (remoteAdmission 0): run tnode invite or tnode sql there")
+			"Permission denied: a password cannot admit a host (remoteAdmission 0): "+
+				"on a data host of this cluster, run the statement in sudo tnode sql, without -h; or use tnode invite")
 	}
 	return run()
 }

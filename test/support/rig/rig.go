@@ -228,13 +228,13 @@ func (r *Rig) UpAlone(ctx context.Context) error {
 	return r.setPassword(ctx)
 }
 
-// Admit runs CREATE DNODE on a member, for a host that has been started.
+// Admit runs CREATE DNODE on the Unix socket of a member, for a host that has been started. It repeats that like SQL.
 func (r *Rig) Admit(ctx context.Context, member, name string) error {
-	statement, err := r.AdmissionStatement(ctx, name)
+	statement, err := r.admissionStatement(ctx, name)
 	if err != nil {
 		return err
 	}
-	return r.SQL(ctx, member, statement)
+	return r.repeat(ctx, r.OverSocket(member), member, statement)
 }
 
 // Host returns a data host for the checks of package settled.
@@ -242,8 +242,8 @@ func (r *Rig) Host(name string) settled.Host {
 	return settled.Host{HTTP: r.EndPoint(name), DataDir: filepath.Join(r.data(name), dataName)}
 }
 
-// AdmissionStatement returns the statement that admits a host. It waits until that host has created its directory.
-func (r *Rig) AdmissionStatement(ctx context.Context, name string) (string, error) {
+// admissionStatement returns the statement that admits a host. It waits until that host has created its directory.
+func (r *Rig) admissionStatement(ctx context.Context, name string) (string, error) {
 	for {
 		self, err := record.ReadIdentity(filepath.Join(r.data(name), dataName))
 		if err == nil {
