@@ -3,6 +3,7 @@ package pipes
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/url"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
@@ -85,7 +87,12 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	h.Database += s.pipe.Suffix
 	h.Suffix = s.pipe.Suffix
 	h.Health = healthFor(s.pipe, host.Alarms())
+	h.New = db.IsNewTo(s.pipe)
 	resp, err := s.client.Handshake(ctx, h)
+	if err == nil && h.New {
+		err = s.settleNew(ctx, db, resp.Held)
+	}
+
 	sinkOwnsSchema := resp.Cluster == h.SchemaOwner.Cluster && resp.Cluster != h.Cluster
 	if err == nil && sinkOwnsSchema && resp.OneWay {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
@@ -93,6 +100,26 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 		_ = host.Exec(ctx, command.SetSchemaOwner{Database: db.Name}) // the next handshake retries
 	}
 	return resp, err
+}
+
+const heldAdvice = "database %[1]s is newer than the pipe, and the sink has its own database of that name. " +
+	"To merge them, run at the source: tnode pipe start -i %[2]s %[1]s. " +
+	"The source's accounts can then change and drop the sink's tables. " +
+	"To keep them apart, run at the source: ALTER DATABASE %[1]s REPLICATE 0. See tnode help reference/pipes#a-database-of-the-sink"
+
+// settleNew handles the sink's verdict on a database that is new to the pipe. It returns a refusal if the database is held.
+func (s streamSink) settleNew(ctx context.Context, db meta.Database, held bool) error {
+	if held {
+		text := fmt.Sprintf(heldAdvice, sql.TableName{Name: db.Name}, s.pipe.Name)
+		return &replication.Failure{Cause: replication.Refused, Text: text}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
+	defer cancel()
+	if err := s.streams.host.Exec(ctx, command.AcceptDatabase{Database: db.Name, Created: db.Created, Pipe: s.pipe.Number}); err != nil {
+		s.streams.log.Debug("recording that the sink accepts a database failed, will retry", "database", db.Name, "err", err)
+	}
+	return nil
 }
 
 // Deliver sends a batch, unless the pipe has been dropped, stopped or changed. Streams.Run notices

@@ -1,0 +1,63 @@
+package command
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file maintains Database.NewTo. No operator has chosen to merge a database that appears after its pipe was
+// created, so the pipe asks its sink first (node/api/pipe/sources.go), and sends no grants on the database until then.
+//
+//	CREATE or UNDROP DATABASE ──▶ new to the pipe ──▶ AcceptDatabase: the sink has nothing to lose
+//	                                     └──────────▶ AlterPipe: an operator merges it
+
+// newTo returns the NewTo of a database that gets a name now.
+func newTo(v *meta.View, name string) (pipes []uint64) {
+	for _, p := range v.Pipes {
+		if p.Selects(name) && v.Level.Has(level.Seventh) {
+			pipes = append(pipes, p.Number)
+		}
+	}
+	return pipes
+}
+
+// AcceptDatabase records that the sink of a pipe has accepted a database. It is idempotent.
+type AcceptDatabase struct {
+	Database string
+	Created  time.Time // tells the database from a later one of its name
+	Pipe     uint64    // Pipe.Number
+}
+
+func (c AcceptDatabase) apply(v *meta.View, _ time.Time) meta.Result { return c.accept(v) }
+
+func (c AcceptDatabase) accept(v *meta.View) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) {
+		if !db.Created.Equal(c.Created) {
+			return
+		}
+		var left []uint64
+		for _, number := range db.NewTo {
+			if number != c.Pipe {
+				left = append(left, number)
+			}
+		}
+		db.NewTo = left
+	})
+}
+
+// mergeNewDatabases accepts the databases that c names, or all present ones if c sets 'sink.merge'. That option stays
+// on the pipe, but does not cover the databases that appear later.
+func (c AlterPipe) mergeNewDatabases(v *meta.View) {
+	i, _ := v.PipeIndex(c.Name)
+	p := &v.Pipes[i]
+	mergesAll := c.Change.Merge != nil && *c.Change.Merge
+	for _, db := range v.Databases {
+		if db.IsNewTo(*p) && (mergesAll || slices.Contains(c.Change.Databases, db.Name)) {
+			AcceptDatabase{db.Name, db.Created, p.Number}.accept(v)
+			p.Starts++ // a refused stream would wait for a minute
+		}
+	}
+}
