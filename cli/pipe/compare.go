@@ -127,7 +127,8 @@ func (c *comparison) compareUsers() {
 			if !inv.hasGrant(g) {
 				c.add(c.clientVisible(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
 					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, "+
-						"unless it was revoked there or removed by a DROP", g.right(), inv.host)
+						"unless it was revoked there or removed by a DROP, or each cluster has created the account itself",
+					g.right(), inv.host)
 				c.addAlternative("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
 		}

@@ -42,7 +42,7 @@ func TestAlarmDatabaseLosesItsOwner(t *testing.T) {
 			[]Command{upgrade, DropDatabase{Name: log}, DropDatabase{"own", grace}, UndropDatabase{"own", 5, log}},
 			"guest", nil,
 		},
-		"backup": {[]Command{upgrade, RestoreUser{CreateUser{Name: "saved", Hash: testHash}, grants}}, "saved", []string{"own"}},
+		"backup": {[]Command{upgrade, RestoreUser{User: CreateUser{Name: "saved", Hash: testHash}, Grants: grants}}, "saved", []string{"own"}},
 		"pipe":   {[]Command{upgrade, AdoptUser{meta.User{Name: "far", Hash: testHash, Grants: grants}}}, "far", []string{"own"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 //   - View.SavedGrants holds the grants on dropped objects that are still in the trash. They allow
 //     nothing, so a new table with the same name does not inherit them.
 //   - View.GrantTombstones records removed privileges, so that replication from another cluster
-//     does not import them again.
+//     does not import them again. From level 7 on, a REVOKE has an AccountRemoval instead, which pipes carry.
 //
 // For example, DROP TABLE db.t moves a grant on db.t to SavedGrants and adds a tombstone
 // (ForgetTables). UNDROP moves the grant back, and PURGE deletes it (both ReleaseGrants).
@@ -113,11 +113,16 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 		}
 	}
 
+	recorded := recordsChanges(v, *u) && c.Privileges() != 0
+	if recorded {
+		forgetRegranted(v, *u)
+		recordRemoval(v, u, c.With(c.revoked()), now)
+	}
 	for i := range u.Grants {
 		if g := &u.Grants[i]; g.Within(scope) {
 			remaining := g.Without(c.revoked())
 			// Allows includes implied privileges: REPLICATE implies READ and WRITE.
-			if lost := g.Allows() &^ remaining.Allows(); lost != 0 {
+			if lost := g.Allows() &^ remaining.Allows(); lost != 0 && !recorded {
 				addGrantTombstone(v, *u, g.With(lost), now)
 			}
 			*g = remaining

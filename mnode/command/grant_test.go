@@ -174,7 +174,7 @@ func TestAdministrator(t *testing.T) {
 	}
 	admin := after(promote)
 	offered := meta.User{Name: "joe", Hash: testHash, Grants: []meta.Grant{{Insert: true}}}
-	if _, missing := v.MissingUser(offered); missing || len(v.ExportedUsers("ab")) > 0 {
+	if _, missing := v.MissingUser(offered); missing || len(v.UserOffer(meta.Pipe{All: true}).Users) > 0 {
 		t.Error("a pipe copies an administrator, or imports grants for one")
 	}
 	if former := after(demote); former.Retains(admin) || !former.ReadsLess(admin, "plant") {

@@ -15,8 +15,10 @@ type Prohibition struct {
 // a change of this list needs a feature level.
 func ProhibitionOf(c Command) (Prohibition, bool) {
 	switch c := c.(type) {
-	case DropUser, DropPipe, LogOut:
+	case DropUser, DropPipe, LogOut, ImportDrops:
 		return Prohibition{}, true
+	case ImportUser:
+		return Prohibition{}, c.Restricts()
 	case AlterUser:
 		return Prohibition{}, c.Hash != "" || c.Account.disablesAny()
 	case RevokeRights:

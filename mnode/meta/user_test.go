@@ -104,6 +104,6 @@ func TestMissingUser(t *testing.T) {
 func TestAccountsOfPipes(t *testing.T) {
 	v := parse[View](t, "Databases:[{Name:d} {Name:e}] Pipes:[{Name:p Databases:[d]} {Name:q Databases:[e]}] Users:[{Name:root Super:true} {Name:u Grants:[{} {Database:d} {Database:e}]}]",
 		"Withdrawals:[{User:u Grant:{Database:d Upload:true}} {User:u Grant:{Database:e Read:true}} {User:v Grant:{Database:e Replicate:true}}]")
-	expect.Equal(t, literal.Format(v.ExportedUsers("p")), "[{Name:u Grants:[{} {Database:d}]}]")
+	expect.Equal(t, literal.Format(v.UserOffer(v.Pipes[0]).Users), "[{Name:u Grants:[{} {Database:d}]}]")
 	expect.Equal(t, trueOf("u d", v.LostReplicate("u", "d"), "u e", v.LostReplicate("u", "e"), "v e", v.LostReplicate("v", "e")), "u d v e")
 }

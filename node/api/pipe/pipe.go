@@ -6,7 +6,6 @@ package pipe
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -214,7 +213,10 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 	if err != nil {
 		return nil, err
 	}
-	if err := h.admitSource(ctx, s, req, resp); err != nil {
+	switch err := h.admitSource(ctx, s, req, resp); {
+	case errors.Is(err, errOwnTables):
+		return replication.HandshakeResponse{Cluster: resp.Cluster, Hosts: h.host.URLs(), Held: true}, nil
+	case err != nil:
 		return nil, err
 	}
 
@@ -386,45 +388,4 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte, wi
 	h.senders.Discarded(key, result.Dropped, "pipe: the table of the rows was dropped")
 	h.senders.Discarded(key, result.Partial, "pipe: the rows were stored without a column that was dropped in this cluster")
 	return result, nil
-}
-
-// importUsers creates those users and grants of a source that this cluster lacks. It ignores
-// grants that go beyond the databases that the pipe's own account may replicate.
-func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte, _ int) (any, error) {
-	ctx = rpc.WithWriter(ctx, h.host.View(), s.User) // a long import ends with the account's password or rights
-	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
-		return nil, err
-	}
-	release, err := h.rights.AdmitList(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-
-	var offer pipes.UsersRequest
-	if err := json.Unmarshal(body, &offer); err != nil {
-		return nil, fmt.Errorf("read users: %w", err)
-	}
-	if err := h.checkClusterID(offer.To); err != nil {
-		return nil, err
-	}
-
-	importer, _ := h.host.View().User(s.User)
-	imported := 0
-	for _, offered := range offer.Users {
-		offered.Grants = slices.DeleteFunc(offered.Grants, func(g meta.Grant) bool { return !importer.MayReplicate(g.Database) })
-		u, missing := h.host.View().MissingUser(offered)
-		if !missing {
-			continue
-		}
-		if err := sql.CheckUserName(u.Name); err != nil {
-			return nil, err
-		}
-		if err := h.host.Exec(ctx, command.AdoptUser{User: u}); err != nil {
-			return nil, fmt.Errorf("import user %s: %w", u.Name, err)
-		}
-		imported++
-		h.rights.AuditChange(s, fmt.Sprint("pipe: import user with grants on ", u.Grants), u.Name)
-	}
-	return imported, nil
 }

@@ -1,0 +1,298 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file decides what a pipe with 'source.users' changes at its sink (docs/internals/pipe-accounts.md). The source
+// repeatedly offers the state of all accounts, so an offer may be lost, late or repeated. The functions only read the View.
+//
+// Invariants:
+//
+//   - Only a record removes something. An account or a grant that an offer lacks stays.
+//   - A removal takes effect once on each copy of its account, and on no other account of that name.
+//   - A removed right returns only from a cluster on whose copy that removal has taken effect.
+
+// A UserOffer is what a pipe tells its sink about accounts.
+type UserOffer struct {
+	Users   []User
+	Dropped []DroppedUser `json:",omitempty"`
+	// Lapsed lists the grants that have ended with a database of the source. The sink keeps its copies
+	// of them, and must not mistake them for its own.
+	Lapsed []GrantTombstone `json:",omitempty"`
+}
+
+// UserOffer returns the offer of a pipe. It has the grants and REVOKEs on all databases (*.*), and on those that the
+// pipe replicates and its sink has accepted. Of an administrator it has only the removals, and the version
+// of the password: the sink may have an ordinary copy from before the appointment.
+func (v *View) UserOffer(p Pipe) UserOffer {
+	carries := func(database string) bool {
+		db, _ := v.Database(database)
+		return database == "" || p.Selects(database) && !db.NoReplicate && !db.IsNewTo(p)
+	}
+
+	offer := UserOffer{Dropped: v.DroppedUsers}
+	for _, u := range v.Users {
+		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), func(g Grant) bool { return !carries(g.Database) })
+		u.Sharing.Removals = slices.DeleteFunc(slices.Clone(u.Sharing.Removals), func(r AccountRemoval) bool {
+			return !carries(r.Revoked.Database)
+		})
+		if u.Super {
+			u = User{Name: u.Name, Super: true, Enabled: u.Enabled, Created: u.Created, Sharing: u.Sharing}
+		}
+		hasChanged := len(u.Sharing.Removals) > 0 || u.Sharing.Password.Changed != 0
+		if !IsLocalAccount(u.Name) && (!u.Super || hasChanged) {
+			offer.Users = append(offer.Users, u)
+		}
+	}
+
+	for _, t := range v.GrantTombstones {
+		if slices.Contains(v.DroppedNames, t.Grant.Database) && p.Selects(t.Grant.Database) && !IsLocalAccount(t.User) {
+			offer.Lapsed = append(offer.Lapsed, t)
+		}
+	}
+	return offer
+}
+
+// IsLocalAccount reports whether no pipe copies or changes the account of this name.
+func IsLocalAccount(name string) bool { return name == Root || sql.IsPipeAccount(name) }
+
+// acceptsPipes reports whether a pipe may change u, given that it offers a copy. Only root manages administrators,
+// so a source that has learned the identity of one must not be able to drop it.
+func (u User) acceptsPipes() bool { return !IsLocalAccount(u.Name) && (!u.Super || u.Sharing.Offered) }
+
+// DroppedBy returns the account that the DROP USER of another cluster removes here, if any.
+func (v *View) DroppedBy(d DroppedUser) (User, bool) {
+	u, exists := v.User(d.Name)
+	return u, exists && u.Is(d) && u.acceptsPipes()
+}
+
+// A UserImport is the change that an offer makes to one account.
+type UserImport struct {
+	// Revision is that of the account for which the change was planned. It is empty if the account is to be created.
+	Revision string `json:",omitempty"`
+	// User is the next state, without grants. Of an existing account, only the password, Enabled and Sharing change.
+	User User
+	// Revoked takes effect before Grants, by [Grant.After].
+	Revoked  []Grant `json:",omitempty"`
+	Global   bool    `json:",omitzero"` // the pipe may change grants on *.*
+	Grants   []Grant `json:",omitempty"`
+	Disabled bool    `json:",omitzero"` // an ENABLE 0 takes effect, and ends the tokens even if User is enabled again
+
+	NewPassword bool `json:",omitzero"`
+}
+
+// Restricts reports whether the change may forbid something.
+func (c UserImport) Restricts() bool { return len(c.Revoked) > 0 || c.Disabled || c.NewPassword }
+
+// After returns what a REVOKE of another cluster leaves of g. That REVOKE cannot fail, so a wider grant loses
+// the privileges too. A grant on *.* loses them only if global is true.
+func (g Grant) After(revoked Grant, global bool) Grant {
+	if g.overlaps(revoked) && (global || g.Database != "") {
+		return g.Without(revoked.Privileges())
+	}
+	return g
+}
+
+// An Importer plans the changes for the offers of a pipe.
+type Importer struct {
+	View    *View
+	Account User             // the account of the pipe at this cluster
+	Lapsed  []GrantTombstone // of the offer
+}
+
+// Plan returns the change for an offered account. changes is false if there is none. held reports that the source has a
+// later password, which this cluster does not take, so that an operator must replace the old one.
+func (im Importer) Plan(offered User) (c UserImport, changes, held bool) {
+	v := im.View
+	local, exists := v.User(offered.Name)
+	independent := exists && (!local.isCopyOf(offered) || !local.acceptsPipes())
+	if independent || !exists && offered.Super || IsLocalAccount(offered.Name) || v.hasDropped(offered, exists) {
+		return UserImport{}, false, false
+	}
+
+	next := local
+	if exists {
+		c.Revision = local.Revision()
+	} else {
+		next = User{
+			Name: offered.Name, Hash: offered.Hash, FastHash: v.StorableFastHash(offered.FastHash), Default: offered.Default,
+			Enabled: offered.Enabled, Sysinfo: offered.Sysinfo, CreateDB: offered.CreateDB, Created: offered.Created.UTC(),
+			Sharing: Sharing{Resumable: offered.Sharing.Resumable},
+		}
+	}
+	offered.Grants = slices.DeleteFunc(slices.Clone(offered.Grants), func(g Grant) bool { return !im.admits(g.Database) })
+
+	recordsChanges := v.Level.Has(level.Seventh)
+	if recordsChanges {
+		next.Sharing.Offered = true
+		next.addAliases(offered)
+		im.planRemovals(&c, &next, offered)
+		held = im.planPassword(&c, &next, offered)
+	}
+	if revoked := v.revokedFrom(offered, local); !next.Super && !slices.Contains(revoked, Grant{}) {
+		c.Grants = v.missingGrants(next, offered, revoked)
+	}
+
+	changes = !exists || c.Restricts() || len(c.Grants) > 0 || next.Enabled != local.Enabled ||
+		!reflect.DeepEqual(next.Sharing, local.Sharing)
+	next.Grants = nil
+	c.User = next
+	return c, changes, held
+}
+
+// hasDropped reports whether this cluster knows of the end of an offered account. exists is true if it has a
+// copy of the account, which is then newer than all tombstones of the name.
+func (v *View) hasDropped(offered User, exists bool) bool {
+	return slices.ContainsFunc(v.DroppedUsers, offered.Is) || !exists && slices.Contains(v.revokedFrom(offered, User{}), Grant{})
+}
+
+// admits reports whether the pipe may change grants on a database, or on *.* if the name is empty.
+func (im Importer) admits(database string) bool {
+	db, _ := im.View.Database(database)
+	return im.Account.MayReplicate(database) && !db.NoReplicate
+}
+
+// isShared is like admits, but is false for a database that no pipe has touched. The source may have had its
+// own database of that name.
+func (im Importer) isShared(database string) bool {
+	db, exists := im.View.Database(database)
+	return im.admits(database) && (!exists || len(db.Sources) > 0 || len(im.View.PipesOf(database)) > 0)
+}
+
+func (u *User) addAliases(offered User) {
+	for _, n := range offered.Identities() {
+		if !slices.Contains(u.Identities(), n) && len(u.Sharing.Aliases) < maxAliases {
+			u.Sharing.Aliases = append(slices.Clip(u.Sharing.Aliases), n)
+		}
+	}
+}
+
+// planRemovals applies the offered removals that next lacks, and then an ENABLE 1 that has followed them.
+func (im Importer) planRemovals(c *UserImport, next *User, offered User) {
+	had, exists := next.Sharing, c.Revision != ""
+	c.Global = im.admits("")
+	for _, r := range im.admittedRemovals(offered) {
+		if had.has(r) {
+			continue
+		}
+		next.Sharing = next.Sharing.WithRemoval(r)
+		switch {
+		case !exists: // the offered state is from after the removal
+		case r.Disables():
+			c.Disabled = true
+			next.Disable()
+		default:
+			c.Revoked = append(c.Revoked, r.Revoked)
+			next.Revoke(r.Revoked, c.Global)
+		}
+	}
+
+	isConcurrent := func(r AccountRemoval) bool { return r.Disables() && !offered.Sharing.has(r) }
+	if offered.Enabled && next.Sharing.Resumable && !next.Super && !slices.ContainsFunc(next.Sharing.Removals, isConcurrent) {
+		next.Enabled, next.Sharing.Resumable = true, false
+	}
+}
+
+// admittedRemovals returns the offered removals that the pipe may make. If its account has only some databases,
+// a REVOKE on *.* becomes one for each of them.
+func (im Importer) admittedRemovals(offered User) (list []AccountRemoval) {
+	for _, r := range offered.Sharing.Removals {
+		switch {
+		case r.Disables(), im.isShared(r.Revoked.Database):
+			list = append(list, r)
+		case r.Revoked.Database == "":
+			for _, g := range im.Account.Grants {
+				if g.Replicate && im.isShared(g.Database) {
+					list = append(list, r.on(g.Database))
+				}
+			}
+		}
+	}
+	return list
+}
+
+// Disable is the effect of an ENABLE 0 that has an AccountRemoval.
+func (u *User) Disable() {
+	u.Sharing.Resumable = u.Sharing.Resumable || u.Enabled
+	u.Enabled = false
+}
+
+// Revoke replaces the grants of u by what [Grant.After] leaves of them.
+func (u *User) Revoke(revoked Grant, global bool) {
+	var left []Grant
+	for _, g := range u.Grants {
+		if g = g.After(revoked, global); g.Privileges() != 0 {
+			left = append(left, g)
+		}
+	}
+	u.Grants = left
+}
+
+// planPassword gives next the offered password if that is newer, and opens nothing that the source could not
+// grant anyway. It reports whether a later password is held instead.
+func (im Importer) planPassword(c *UserImport, next *User, offered User) (held bool) {
+	version := offered.Sharing.Password
+	isNewer := offered.hasNewerPassword(*next)
+	switch {
+	case isNewer && offered.Hash == next.Hash:
+	case isNewer && !offered.Super && !im.guardsPassword(*next, offered):
+		c.NewPassword = true
+		next.Hash, next.FastHash, next.Default = offered.Hash, offered.FastHash, offered.Default
+	default:
+		held = version.Changed > next.Sharing.Password.Changed && !version.Answers
+		if held {
+			next.Sharing.HeldPassword = max(next.Sharing.HeldPassword, version.Changed)
+		}
+		return held
+	}
+	next.Sharing.Password, next.Sharing.HeldPassword = version, 0
+	return false
+}
+
+// guardsPassword reports whether local is an administrator, serves a pipe, or has a grant that is not from the source.
+func (im Importer) guardsPassword(local, offered User) bool {
+	if local.Super || local.ImportUsers || local.Name == im.Account.Name {
+		return true
+	}
+
+	for _, t := range im.Lapsed {
+		if t.User == offered.Name && t.Grant.Database != "" && im.isShared(t.Grant.Database) {
+			offered.Grants = append(slices.Clip(offered.Grants), t.Grant)
+		}
+	}
+	return slices.ContainsFunc(local.Grants, func(g Grant) bool {
+		isCreator := local.CreateDB && g.Database != "" && g == OwnerGrant(g.Database)
+		servesPipe := (g.Replicate || g.Upload) && !isCreator
+		return servesPipe || offered.missingPrivileges(g).Privileges() != 0
+	})
+}
+
+// CheckOffered returns an error if an account from another cluster has records that no cluster would write.
+func (u User) CheckOffered() error {
+	s := u.Sharing
+	if len(s.Removals) > MaxRemovals || len(s.Aliases) > maxAliases {
+		return fmt.Errorf("%d removals and %d aliases, want at most %d and %d", len(s.Removals), len(s.Aliases), MaxRemovals, maxAliases)
+	}
+
+	newest := max(s.Password.Reset, s.Password.Changed)
+	for _, r := range s.Removals {
+		g := r.Revoked
+		tooLong := len(g.Database) > sql.MaxDatabaseName || max(len(g.Table), len(g.Of)) > sql.MaxName
+		lacksDatabase := g.Database == "" && cmp.Or(g.Table, g.Of) != ""
+		if tooLong || lacksDatabase || !r.Disables() && g.Privileges() == 0 {
+			return fmt.Errorf("invalid REVOKE on %.64q", g)
+		}
+		newest = max(newest, r.Stamp)
+	}
+	if newest > maxStamp {
+		return fmt.Errorf("a change has the invalid time %d", newest)
+	}
+	return nil
+}
