@@ -3,6 +3,7 @@ package command
 import (
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,10 +75,14 @@ func TestWhatAPipeChangesInAnAccount(t *testing.T) {
 		want             string
 		held             bool
 	}{
-		"password":          {nil, []Command{reset}, "B a.*:r", false},
-		"dropped database":  {nil, []Command{DropDatabase{Name: "a"}}, "A a.*:r", false},
-		"then a password":   {nil, []Command{DropDatabase{Name: "a"}, reset}, "B a.*:r", false},
-		"then a REVOKE":     {nil, []Command{DropDatabase{Name: "a"}, RevokeRights{"u", readA}}, "A ", false},
+		"password":         {nil, []Command{reset}, "B a.*:r", false},
+		"dropped database": {nil, []Command{DropDatabase{Name: "a"}}, "A a.*:r", false},
+		"then a password":  {nil, []Command{DropDatabase{Name: "a"}, reset}, "B a.*:r", false},
+		"then a REVOKE":    {nil, []Command{DropDatabase{Name: "a"}, RevokeRights{"u", readA}}, "A ", false},
+		"impossible name": {
+			nil, []Command{RevokeRights{"u", meta.Grant{Database: "a", Table: strings.Repeat("t", 999), Of: "s", Write: true}}, disable},
+			"A disabled a.*:r", false,
+		},
 		"created again":     {nil, []Command{DropUser{"u"}, CreateUser{Name: "u", Hash: hashOf("B")}}, "B ", false},
 		"restored":          {nil, []Command{DropUser{"u"}, RestoreUser{User: CreateUser{Name: "u", Hash: hashOf("A")}}}, "A ", false},
 		"administrator":     {[]Command{promoteU}, []Command{reset}, "A a.*:r", true},

@@ -205,6 +205,7 @@ func (im Importer) planRemovals(c *UserImport, next *User, offered User) {
 func (im Importer) admittedRemovals(offered User) (list []AccountRemoval) {
 	for _, r := range offered.Sharing.Removals {
 		switch {
+		case !r.Disables() && !r.Revoked.isGrantable(): // it removes nothing
 		case r.Disables(), im.isShared(r.Revoked.Database):
 			list = append(list, r)
 		case r.Revoked.Database == "":
@@ -218,6 +219,13 @@ func (im Importer) admittedRemovals(offered User) (list []AccountRemoval) {
 	return list
 }
 
+// isGrantable reports whether g has privileges, and a scope that can exist.
+func (g Grant) isGrantable() bool {
+	tooLong := len(g.Database) > sql.MaxDatabaseName || max(len(g.Table), len(g.Of)) > sql.MaxName
+	lacksDatabase := g.Database == "" && cmp.Or(g.Table, g.Of) != ""
+	return g.Privileges() != 0 && !tooLong && !lacksDatabase
+}
+
 // Disable is the effect of an ENABLE 0 that has an AccountRemoval.
 func (u *User) Disable() {
 	u.Sharing.Resumable = u.Sharing.Resumable || u.Enabled
@@ -228,7 +236,8 @@ func (u *User) Disable() {
 func (u *User) Revoke(revoked Grant, global bool) {
 	var left []Grant
 	for _, g := range u.Grants {
-		if g = g.After(revoked, global); g.Privileges() != 0 {
+		g = g.After(revoked, global)
+		if g.Privileges() != 0 {
 			left = append(left, g)
 		}
 	}
@@ -283,12 +292,6 @@ func (u User) CheckOffered() error {
 
 	newest := max(s.Password.Reset, s.Password.Changed)
 	for _, r := range s.Removals {
-		g := r.Revoked
-		tooLong := len(g.Database) > sql.MaxDatabaseName || max(len(g.Table), len(g.Of)) > sql.MaxName
-		lacksDatabase := g.Database == "" && cmp.Or(g.Table, g.Of) != ""
-		if tooLong || lacksDatabase || !r.Disables() && g.Privileges() == 0 {
-			return fmt.Errorf("invalid REVOKE on %.64q", g)
-		}
 		newest = max(newest, r.Stamp)
 	}
 	if newest > maxStamp {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 const (
 	MaxRemovals = 256
 	maxAliases  = 8
-	maxStamp    = 1 << 62 // leaves room for later stamps
+	maxStamp    = math.MaxInt64 - 1<<40 // leaves room for later stamps
 )
 
 // Sharing is the part of an account that only pipes use. Its slices are shared between Views, and must be
