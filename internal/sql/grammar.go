@@ -427,7 +427,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"One host of the sink is enough, unless it is behind a proxy: the pipe discovers the others. " +
 		"With source.users, which needs IMPORTUSERS on the sink, " +
 		"the sink receives the users and grants that it lacks and has not removed itself; " +
-		"run ALTER USER, REVOKE and DROP USER on both clusters.",
+		"DROP USER, REVOKE, ENABLE and a new password then reach its copies.",
 	Table:    pipeKeyTable,
 	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {

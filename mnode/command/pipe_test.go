@@ -152,6 +152,9 @@ func (c *pipeFixture) grantsText() string {
 
 func TestPipeDoesNotRestoreRemovedUsersOrGrants(t *testing.T) {
 	a, b := newPipeFixture(t, t0.Add(time.Hour)), newPipeFixture(t, t0)
+	a.Level, b.Level = level.Sixth, level.Sixth // removals do not travel yet
+	a.acceptAll()
+	b.acceptAll()
 	user, read := CreateUser{Name: "u", Hash: testHash}, meta.Grant{Database: "a", Read: true}
 	for _, step := range []struct {
 		at       *pipeFixture
@@ -173,7 +176,7 @@ func TestPipeDoesNotRestoreRemovedUsersOrGrants(t *testing.T) {
 	} {
 		step.at.mustApply(step.command)
 		for _, direction := range [][2]*pipeFixture{{a, b}, {b, a}} {
-			for _, u := range direction[0].ExportedUsers("ab") {
+			for _, u := range direction[0].UserOffer(a.Pipes[0]).Users {
 				direction[1].mustApply(AdoptUser{u})
 			}
 		}
@@ -185,7 +188,7 @@ func TestPipeDoesNotRestoreRemovedUsersOrGrants(t *testing.T) {
 	for i := range maxGrantTombstones + 1 {
 		addGrantTombstone(b.View, meta.User{Name: fmt.Sprint(i)}, meta.Grant{}, b.now)
 	}
-	if _, lacks := b.MissingUser(a.ExportedUsers("ab")[0]); lacks || len(b.GrantTombstones) != maxGrantTombstones {
+	if _, lacks := b.MissingUser(a.UserOffer(a.Pipes[0]).Users[0]); lacks || len(b.GrantTombstones) != maxGrantTombstones {
 		t.Errorf("with %d tombstones, the user would be imported again: %t", len(b.GrantTombstones), lacks)
 	}
 }

@@ -39,6 +39,7 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
 	t.Run("collector logins", func(t *testing.T) { upgradeCollectorLogins(t, before, now) })
 	t.Run("pipe accounts", func(t *testing.T) { upgradePipeAccounts(t, before, now) })
+	t.Run("pipe removals", func(t *testing.T) { upgradePipeRemovals(t, before, now) })
 	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
 	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
 	t.Run("alarms on values", func(t *testing.T) { upgradeAlarms(t, before, now) })

@@ -121,7 +121,7 @@ func stateOf(v *meta.View, host invite.Offer) State {
 		s.Alarms = append(s.Alarms, a.SQL())
 	}
 
-	s.Records.Users = v.Users
+	s.Records.Users, s.Records.DroppedUsers = v.Users, v.DroppedUsers
 	for _, p := range v.Pipes {
 		p.Sink = v.SinkOf(p)
 		s.Records.Pipes = append(s.Records.Pipes, p)
@@ -160,6 +160,11 @@ func (s *Service) Restore(ctx context.Context, r Records) error {
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
 		}
 	}
+	if drops := command.PlanDrops(v, r.DroppedUsers); len(drops.Dropped) > 0 {
+		if err := s.exec(ctx, drops); err != nil {
+			return fmt.Errorf("restore the list of dropped users: %w", err)
+		}
+	}
 	for _, p := range r.Pipes {
 		if err := s.exec(ctx, pipeCommand(p)); err != nil {
 			return fmt.Errorf("restore pipe %s: %w", p.Name, err)
@@ -196,6 +201,8 @@ func userCommand(v *meta.View, u meta.User) command.Command {
 	return command.RestoreUser{
 		User:   command.CreateUser{Name: u.Name, Hash: u.Hash, FastHash: u.FastHash, Default: u.Default, Account: account},
 		Grants: slices.DeleteFunc(slices.Clone(u.Grants), lacksDatabase),
+
+		Created: u.Created, Sharing: u.Sharing,
 	}
 }
 

@@ -56,6 +56,8 @@ type Records struct {
 	ReadOnly []string    // databases
 
 	PrimarySite string `json:",omitempty"`
+
+	DroppedUsers []meta.DroppedUser `json:",omitempty"`
 }
 
 // NewKey returns a recovery key. The operator keeps private, and the setting conf.RecoveryKey holds public.

@@ -105,6 +105,11 @@ func (o options) runSeeds() error {
 }
 
 func (o options) runSeed(seed uint64) (passed bool) {
+	if err := runAccounts(seed); err != nil {
+		fmt.Println("FAILED", err)
+		return false
+	}
+
 	var out strings.Builder
 	s, layout := generate(seed)
 	f := s.run(nil)

@@ -155,5 +155,14 @@ func pipeCommands() []command.Command {
 		command.Define{Database: "demo", Table: "st", Merge: []byte{1}},
 		command.AlterRetention{Name: "demo", KiB: 1024},
 		command.UpdateSpare{EndPoint: "w3:6042", UUID: uuidW, Retired: []peer.WitnessReplica{{Group: 2, Replica: 3}}},
+		command.ImportUser{UserImport: meta.UserImport{
+			User: meta.User{Name: "copy", Hash: testHash, Created: Start, Sharing: meta.Sharing{
+				Removals: []meta.AccountRemoval{{Revoked: meta.Grant{Database: "demo", Write: true}, Origin: 8, Stamp: 5}},
+				Password: meta.PasswordVersion{Reset: 3, Changed: 4},
+			}},
+			Grants: []meta.Grant{{Read: true}},
+		}},
+		command.ImportDrops{Dropped: []meta.DroppedUser{{Name: "copy", Identity: Start.UnixNano()}}},
+		command.AcceptDatabase{Database: "demo", Created: Start, Pipe: 9},
 	}
 }
