@@ -155,7 +155,7 @@ func TestArbitratorCannotCondemn(t *testing.T) {
 	links := l.hosts()
 
 	// A dnode that never joins is not connected, but it cannot have continued without the others.
-	l.Exec("CREATE DNODE '" + programs.LocalAddr(programs.FreePort(t)) + "'")
+	programs.Query(t, programs.DialSocket(t, l.Hosts[0]), "CREATE DNODE '"+programs.LocalAddr(programs.FreePort(t))+"'")
 	programs.Await(t, "both hosts know the third dnode", func() bool {
 		return len(l.Services(0).Cluster.View().Dnodes) == 3 && len(l.Services(1).Cluster.View().Dnodes) == 3
 	})
@@ -190,7 +190,7 @@ func TestArbitratorCannotCondemnWhenFirstNeeded(t *testing.T) {
 
 	takeOverIn(t, c, func(l *liar) { l.verdict.Store(new("stale")) })
 	onA, b := programs.Dial(t, a), c.AddHost()
-	programs.Query(t, onA, "CREATE DNODE '"+b.Peer+"'")
+	programs.Admit(t, a, b)
 	b.Start()
 	a.AwaitLog("ignoring the arbitrator's report of a stale data directory")
 	programs.Query(t, onA, "CREATE DATABASE d REPLICA 1")
