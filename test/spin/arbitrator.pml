@@ -114,6 +114,17 @@ inline handleHeartbeat() {
 	clear(msg)
 }
 
+#ifdef W_LIES
+// This arbitrator keeps no record, and agrees to everything.
+inline arbitratorReceives(savesCommit) {
+	entry = msg.term; // respond clears msg
+	if
+	:: msg.kind == Vote -> respond(Voted, entry, 0)
+	:: msg.kind == Feed -> respond(Ack, entry, msg.last)
+	:: else -> clear(msg)
+	fi
+}
+#else
 inline arbitratorReceives(savesCommit) {
 	if
 	:: msg.term > myRecord.term ->
@@ -130,3 +141,4 @@ inline arbitratorReceives(savesCommit) {
 	:: else -> clear(msg)
 	fi
 }
+#endif

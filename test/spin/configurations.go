@@ -14,6 +14,12 @@ const (
 	arbitratorForgets = "W_FORGETS WAIT_FOR_ENTRY DATA_CHECKS_ONLY"
 )
 
+// The checks of the arbitrator's record cannot hold if it lies.
+const (
+	arbitratorLies    = "W_LIES DATA_CHECKS_ONLY"
+	liesDuringChanges = "NEW_REPLICA TERMS=2 " + arbitratorLies
+)
+
 var configurations = []configuration{
 	// The present rules hold.
 	{"pair", "", ""},
@@ -25,6 +31,8 @@ var configurations = []configuration{
 	{"moved-replica", "NEW_REPLICA A_LEADS TERMS=2", ""},
 	{"host-forgets", hostForgets, ""},
 	{"arbitrator-forgets", arbitratorForgets, ""},
+	{"arbitrator-lies", arbitratorLies, ""},
+	{"arbitrator-lies-moved-replica", liesDuringChanges, ""},
 
 	// Each of these removes one rule, and must fail. That shows that the rule is needed, and that the checks work.
 	{"no-R4-campaign", "NO_R4_CAMPAIGN DELAY TERMS=2", "I1"},
@@ -39,13 +47,18 @@ var configurations = []configuration{
 	{"no-R29", "NO_R29 DATA_CHECKS_ONLY", "I3"},
 	{"no-R31", "NO_R31 DATA_CHECKS_ONLY", "I3"},
 	{"no-R58", "NO_R58 CUT_IN_SYNC TERMS=2 " + hostForgets, "I3"},
+	{"no-R60", "NO_R60 " + arbitratorLies, "I2"},
+	{"no-R60-joint", "NO_R60_JOINT " + liesDuringChanges, "I3"},
+	{"no-R60-pause", "NO_R60_PAUSE " + arbitratorLies, "I2"},
 
 	// Up to version 0.6.0, the wait of R58 had these two exceptions. Each loses an acknowledged write.
 	{"no-R58-if-ahead", "SKIP_WAIT_IF_AHEAD CUT_IN_SYNC TERMS=2 " + hostForgets, "I3"},
 	{"no-R58-after-stop", "SKIP_WAIT_AFTER_STOP " + arbitratorForgets, "I3"},
 
-	// The present rules have these limits, which R30 and R58 describe. If one no longer fails, correct that text.
+	// The present rules have these limits, which R30, R58 and R60 describe. If one no longer fails, correct that text.
 	{"limit-heartbeat-ends-wait", "A_FORGETS A_LEADS CUT_IN_SYNC DATA_CHECKS_ONLY", "I3"},
 	{"limit-old-record-acknowledges", "CUT_ANY_TIME " + hostForgets, "I3"},
 	{"limit-forgotten-failover", "NO_R58 " + arbitratorForgets, "I3"}, // as after the wait has expired
+	{"limit-lie-out-of-sync", "AWAY_ANY_TIME " + arbitratorLies, "I3"},
+	{"limit-lie-cut-link", "LINK_CUT " + arbitratorLies, "I3"},
 }

@@ -102,12 +102,54 @@ inline cutPower() {
 	skip // Spin lets no loop end a d_step
 }
 
+// ---- An arbitrator that lies (R60) ----
+
+#if defined(CHANGES)
+#define MAY_LEAVE false
+#elif defined(AWAY_ANY_TIME)
+#define MAY_LEAVE true
+#else
+#define MAY_LEAVE (LEADS_IN_SYNC(A) || LEADS_IN_SYNC(B))
+#endif
+
+// comeBack ends an absence. A leader does not count its own pause as the silence of its follower, so it
+// learns that one's term before it relies on the arbitrator.
+inline comeBack() {
+	self = away;
+	away = NONE;
+	SAY(" is back\n");
+#ifndef NO_R60_PAUSE
+	if
+	:: replicas[OTHER(self)].term > my.term ->
+		sync();
+		stepDown();
+		my.term = replicas[OTHER(self)].term;
+		my.vote = NONE
+	:: else
+	fi
+#endif
+}
+
+// nameLaterTerm assumes that the gate (R59) drops nothing.
+inline nameLaterTerm() {
+	pickReplica();
+	peer = self;
+	self = W;
+	select (entry : 2 .. TERMS);
+	address(Refused, entry)
+}
+
 // faultStep injects one fault. It is not executable if no fault is possible.
 inline faultStep() {
 	if
 	:: false // an if needs at least one choice
 #ifdef DELAY
 	:: held.kind != 0 -> d_step { copyMessage(msg, held); printf("    (the held message arrives)\n") }
+#endif
+#ifdef W_LIES
+	:: nameLaterTerm()
+	:: away == NONE && MAY_LEAVE -> pickReplica(); away = self; SAY(" is away\n")
+	:: away != NONE -> d_step { comeBack() }
 #endif
 #ifdef FORGETS
 	:: disk == FLUSHING -> d_step { stopFlushing() }

@@ -3,7 +3,7 @@
 
 inline becomeLeader() {
 	SAY(" leads term %d with %d entries\n", my.term, my.last);
-#ifndef DATA_CHECKS_ONLY
+#if !defined(DATA_CHECKS_ONLY) || defined(W_LIES) && !defined(NO_R60)
 	CHECK("I1 (one leader in a term)", leaderOf[my.term] == NONE);
 #endif
 	for (i : 1 .. LOG) {

@@ -31,6 +31,11 @@
 // CUT_ANY_TIME    With A_FORGETS: the power may also fail while a write is only in the cache of that disk.
 // CUT_IN_SYNC     The power fails only while the arbitrator is idle.
 // W_FORGETS       The site loses power once, the arbitrator's disk returns to an earlier state, and no host notices (R30).
+// W_LIES          The arbitrator grants every vote, acknowledges every feed, and names any term at any time. Again and
+//                 again, one host pauses or is down for a while. That begins only while the pair is in sync (R60).
+//                 With a change of members, no host is away.
+// AWAY_ANY_TIME   With W_LIES: it may also begin while the pair is not in sync.
+// LINK_CUT        With W_LIES: the absent host keeps running, and reaches the arbitrator.
 
 // ---- Rules that are removed or changed ----
 //

@@ -39,6 +39,9 @@ inline start() {
 // hostStep lets one data replica take one action.
 inline hostStep() {
 	pickReplica();
+#ifdef W_LIES
+	self = (RUNS(self) -> self : OTHER(self));
+#endif
 	if
 	:: my.role == LEADER -> leaderStep()
 	:: MAY_CAMPAIGN -> d_step { campaign() }
@@ -65,6 +68,9 @@ inline deliver(savesCommit) {
 	printMessage();
 	if
 	:: !RUNS(self) -> clear(msg)
+#ifdef LINK_CUT
+	:: away != NONE && self < W && peer < W -> clear(msg)
+#endif
 	:: RUNS(self) && self >= W -> arbitratorReceives(savesCommit)
 	:: else -> replicaReceives()
 	fi

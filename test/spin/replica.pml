@@ -119,9 +119,20 @@ inline handleVote() {
 	fi
 }
 
+// The arbitrator's vote counts only if each other data voter is away or has voted for this candidate (R60).
+// Without W_LIES, any host may seem to be away at any step.
+#if !defined(W_LIES) || defined(NO_R60)
+#define ARBITRATOR_COUNTS true
+#elif defined(NO_R60_JOINT)
+#define ARBITRATOR_COUNTS (OBJECTORS == 0 || my.conf == JOINT)
+#else
+#define ARBITRATOR_COUNTS (OBJECTORS == 0)
+#endif
+#define OBJECTORS (VOTERS(my.conf) & (BIT(A) | BIT(B) | BIT(A2)) & ~BIT(away) & ~my.votes)
+
 inline handleVoted() {
 	clear(msg);
-	my.votes = my.votes | BIT(peer);
+	my.votes = my.votes | (peer < W || ARBITRATOR_COUNTS -> BIT(peer) : 0);
 	if
 	:: QUORUM(my.votes, my.conf) -> becomeLeader()
 	:: else

@@ -143,12 +143,17 @@ byte ackedIn[LOG + 1]; // the term in which that happened
 #define FORGOTTEN 2
 byte disk;
 
+// With W_LIES, this host does not respond to the other one.
+byte away = NONE;
+
 // With A_STOPS or W_STOPS, the old member runs until the new one exists.
 bool replaced;
 #if defined(A_STOPS)
 #define RUNS(member) ((member) != (replaced -> A : A2))
 #elif defined(W_STOPS)
 #define RUNS(member) ((member) != (replaced -> W : W2))
+#elif defined(W_LIES) && !defined(LINK_CUT)
+#define RUNS(member) ((member) != away)
 #else
 #define RUNS(member) true
 #endif
