@@ -45,6 +45,7 @@ type election struct {
 	tie        tie            // a split vote that this replica will retry early
 	takeover   takeover       // an attempt to replace a leader whose disk hangs
 	lastMove   lastMove       // backoff for moving the group to a better host
+	standIn    standIn        // whether the arbitrator's vote counts
 
 	// leaderHeardAt is the time of the last Raft message from the current or the previous leader.
 	leaderHeardAt time.Duration
@@ -67,7 +68,7 @@ type voteRequest struct {
 // canLead reports whether this replica may campaign. During a membership change, both the incoming
 // voters (voters[0]) and the outgoing ones (voters[1]) may.
 func (g *group) canLead() bool {
-	return g.formed && g.fault == nil && !g.leading() && (in(g.conf.voters[0], g.self) || in(g.conf.voters[1], g.self))
+	return g.formed && g.fault == nil && !g.leading() && g.conf.isVoter(g.self)
 }
 
 // campaign starts an election if this replica may lead. A refusal by the library is harmless.
@@ -178,6 +179,8 @@ func (m *Machine) campaignIfDue(g *group) {
 // renewed its lease or fed new entries to the arbitrator since the pre-vote. The delay lets a
 // candidate that can win do so.
 func (m *Machine) campaignAfterDeposition(g *group) {
+	m.announceStepDown(g)
+
 	// A leader that steps down within its term still has its own vote, and the target of a
 	// transfer has received it. Its request can also arrive just after another message of the new term.
 	if g.leader == 0 && g.node.BasicStatus().GetVote() == raft.None && !m.disk.hung && !m.stopping {

@@ -32,7 +32,8 @@ type (
 		Messages []peer.Message
 	}
 
-	// Link reports the state of the connection to a directory.
+	// Link reports the state of the connection to a directory. If a data host is not connected,
+	// the shell also reports the first failed dial, as peer.LinkDown (R60).
 	Link struct {
 		Peer  id.UUID
 		State peer.LinkState

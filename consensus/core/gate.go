@@ -13,7 +13,7 @@ import (
 // may, so it cannot affect Raft's safety.
 //
 // Invariant: an arbitrator only responds, and only as its own replica. It cannot end a leadership
-// that the data replicas can keep without it. It could decide the next election, even for two candidates.
+// that the data replicas can keep without it. standin.go decides whether its vote counts.
 //
 // The hard case is a later term, because Raft makes a replica that sees one forget its leader.
 // An honest arbitrator can be the only member that knows the latest term, if the candidate of that

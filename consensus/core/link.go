@@ -32,6 +32,9 @@ type link struct {
 	heartbeat    hostHeartbeat // arbitrators only
 	awaitedSince time.Duration // the first host heartbeat sent after heardAt, if it is later than that
 
+	contact       contact
+	dialUntilTick int // see isDialling
+
 	connected   bool           // according to the last Link event
 	changedAt   time.Duration  // the time of that event
 	probe       prober         // see probe.go
@@ -44,11 +47,43 @@ type link struct {
 	answeredAt time.Duration // when it last responded to a leader on this host
 }
 
+// contact says whether this process itself is the reason why a peer has had no connection.
+type contact uint8
+
+const (
+	contactNone        contact = iota // the link has not been up since the start
+	contactLostInPause                // nor since a pause of this process, in which the connection broke
+	contactMade
+)
+
+// maxDialWait limits isDialling, in case the transport has no address or many to try. It is the timeout of a handshake.
+const maxDialWait = 5 * time.Second
+
+// dialDeadline returns link.dialUntilTick for a dial that begins now.
+func (m *Machine) dialDeadline() int { return m.ticks + int(maxDialWait/m.conf.Tick) }
+
+// isDialling reports whether the first dial after the start or a pause of this process has no result yet.
+// The silence of the peer means nothing until then (R60).
+func (m *Machine) isDialling(l *link) bool { return m.ticks < l.dialUntilTick }
+
+// trackDial updates link.contact and link.dialUntilTick. It must run before link.connected is updated.
+func (m *Machine) trackDial(l *link, e Link) {
+	l.dialUntilTick = 0
+	switch {
+	case e.State == peer.LinkDown && l.connected && m.justResumed():
+		l.contact, l.dialUntilTick = contactLostInPause, m.dialDeadline()
+	case e.State == peer.LinkUp && l.contact != contactMade:
+		// Not after every connection: a link that keeps breaking would prevent all elections.
+		l.contact = contactMade
+		m.forgetPartners(e.Peer)
+	}
+}
+
 // peer returns the link to directory u, creating it if needed.
 func (m *Machine) peer(u id.UUID) *link {
 	l := m.peers[u]
 	if l == nil {
-		l = &link{heardAt: -time.Hour, hungAt: -time.Hour, pingedAt: -time.Hour}
+		l = &link{heardAt: -time.Hour, hungAt: -time.Hour, pingedAt: -time.Hour, dialUntilTick: m.dialDeadline()}
 		m.peers[u] = l
 	}
 	return l
@@ -76,6 +111,7 @@ func (m *Machine) sendGoodbye() {
 // linkChanged handles a change of connection state reported by the transport.
 func (m *Machine) linkChanged(e Link) {
 	l := m.peer(e.Peer)
+	m.trackDial(l, e)
 	l.connected = e.State == peer.LinkUp
 	l.changedAt = m.now
 	l.probe.dueAt = m.now

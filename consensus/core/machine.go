@@ -27,6 +27,8 @@ type Machine struct {
 	now    time.Duration // of the current Step; monotonic, from an arbitrary start
 	ticks  int           // number of ticks so far
 
+	resumedUntilTick int // see justResumed
+
 	groups map[id.Group]*group
 	order  []id.Group        // sorted keys of groups: effects come in a fixed order
 	peers  map[id.UUID]*link // liveness of other hosts and arbitrators
@@ -75,21 +77,6 @@ func NewMachine(conf Config, self id.UUID, reader LogReader) *Machine {
 	// deterministic.
 	m.pulseAt = conf.PulseInterval * time.Duration(self[0]) / 256
 	return m
-}
-
-// discountPause excludes a pause of this process from the measured latencies of the disk and the
-// arbitrators, which may have responded during the pause. The machine is stepped every tick, so
-// Step treats any interval beyond two ticks as a pause.
-func (m *Machine) discountPause(pause time.Duration) {
-	if pause <= 0 {
-		return
-	}
-	m.disk.discountPause(pause)
-	for _, g := range m.groups {
-		for _, f := range g.feeders {
-			f.discountPause(pause)
-		}
-	}
 }
 
 // Step processes events in order and returns the resulting effects. now is a monotonic time. The
@@ -293,6 +280,8 @@ func (m *Machine) tick() {
 // tickGroup advances the timers of g.
 func (m *Machine) tickGroup(g *group) {
 	m.touch(g)
+	m.awaitRedial(g)
+	m.releaseVotes(g)
 	m.tickRaft(g)
 	m.breakTie(g)
 	m.expireTransfer(g)

@@ -92,6 +92,25 @@ func replicas(ids []uint64) []id.Replica {
 // alone reports whether there is one voter only.
 func (c *configuration) alone() bool { return len(c.voters[0]) == 1 && len(c.voters[1]) == 0 }
 
+// isVoter reports whether r votes in either half.
+func (c *configuration) isVoter(r id.Replica) bool { return in(c.voters[0], r) || in(c.voters[1], r) }
+
+// pairsOnly reports whether an arbitrator is a member, and neither half has more than two data voters.
+func (c *configuration) pairsOnly() bool {
+	for _, half := range c.voters {
+		data := 0
+		for _, r := range half {
+			if !c.members[r].Witness {
+				data++
+			}
+		}
+		if data > 2 {
+			return false
+		}
+	}
+	return c.hasWitness()
+}
+
 // hasWitness reports whether an arbitrator is a member.
 func (c *configuration) hasWitness() bool {
 	return slices.ContainsFunc(c.ordered, func(mem Member) bool { return mem.Witness })
@@ -288,6 +307,7 @@ func (g *group) reconfigure(index id.Index, bound []Member, cs *raftpb.ConfState
 	for _, r := range g.conf.set(cs) {
 		delete(g.heard, r)
 		delete(g.progress, r)
+		delete(g.election.standIn.partners, r)
 	}
 }
 

@@ -148,6 +148,8 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		g.election.leaderHeardAt = m.now
 	}
 
+	m.heardPartner(g, msg.From, r)
+
 	sender, known := g.conf.members[msg.From]
 	if t := r.GetType(); (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat) && g.ignoresHungLeader(msg.From, m.now) {
 		return
@@ -186,11 +188,10 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		return
 	case raftpb.MsgVote:
 		m.detectSplitVote(g, r)
-	case raftpb.MsgPreVoteResp:
-		if m.ignorePreVote(g, sender, r) {
-			return
-		}
-	case raftpb.MsgPreVote, raftpb.MsgVoteResp:
+	case raftpb.MsgPreVoteResp, raftpb.MsgVoteResp:
+		m.receiveVote(g, sender, r)
+		return
+	case raftpb.MsgPreVote:
 	case raftpb.MsgTimeoutNow:
 		if !g.servesSoon(m.now) {
 			m.out.send(from, peer.Beats, peer.Message{

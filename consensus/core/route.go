@@ -27,7 +27,8 @@ import (
 //	MsgTimeoutNow                             extended by withCause, and sent on peer.Beats
 //	anything else                             sent on peer.Beats
 //
-// MsgApp and MsgSnap also pass through attachTerms (R53). The rules are in docs/internals/quorum.md.
+// MsgApp and MsgSnap also pass through attachTerms (R53), and votes through sendingRaft (R60).
+// The rules are in docs/internals/quorum.md.
 
 // route sends a message from the Raft library to its recipient, or drops it.
 func (m *Machine) route(g *group, msg *raftpb.Message) {
@@ -43,6 +44,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
 		return // this replica could not serve as leader yet; see campaignAfterSnapshot
 	}
+	m.sendingRaft(g, to, msg)
 	if to.Witness {
 		m.toWitness(g, to, msg)
 		return

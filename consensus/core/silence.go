@@ -46,6 +46,12 @@ func (m *Machine) expectsCampaign(g *group) bool {
 	if m.sites.several && g.id != id.Mnode {
 		return false
 	}
+
+	// The followers have missed the heartbeats of a pause, and a starved process often pauses again.
+	if m.justResumed() {
+		return true
+	}
+
 	overdue := min(m.conf.FailoverAfter, m.conf.SilentAfter) / 3
 	return !g.conf.quorum(func(mem Member) bool {
 		return mem.Replica == g.self || !mem.Witness && m.now-g.heard[mem.Replica] <= overdue

@@ -365,6 +365,16 @@ func (cl *cluster) restart(name string) {
 		a.inbox = append(a.inbox, Attach{Group: g.Group, Applied: a.list.at})
 	}
 	delete(cl.offline, name)
+
+	for _, n := range cl.names() {
+		switch {
+		case n == name:
+		case cl.offline[n] || cl.unplugged[n] || cl.unplugged[name]:
+			a.inbox = append(a.inbox, Link{Peer: cl.hosts[n].uuid, State: peer.LinkDown})
+		default:
+			a.inbox = append(a.inbox, Link{Peer: cl.hosts[n].uuid, State: peer.LinkUp})
+		}
+	}
 }
 
 // reboot restarts a host after a power cut, in which its disk loses the writes in its cache.

@@ -53,10 +53,14 @@ const maxBehind = 1024
 // maxApplyDelay is the time after which a state machine that has not applied an entry counts as stuck.
 const maxApplyDelay = 5 * time.Second
 
+// applyStuck reports whether the state machine is stuck.
+func (g *group) applyStuck(now time.Duration) bool {
+	return len(g.batches) > 0 && now-g.batches[0].since > maxApplyDelay
+}
+
 // servesSoon reports whether this replica could serve at once if it led.
 func (g *group) servesSoon(now time.Duration) bool {
-	stuck := len(g.batches) > 0 && now-g.batches[0].since > maxApplyDelay
-	return !stuck && !g.installingSnapshot() && g.commit() <= g.applied+maxBehind
+	return !g.applyStuck(now) && !g.installingSnapshot() && g.commit() <= g.applied+maxBehind
 }
 
 // transferRetryDelay is the delay before retrying a transfer to a replica that was not ready.

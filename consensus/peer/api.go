@@ -73,8 +73,10 @@ type Config struct {
 	// returned time, after a burst of one second. Excess messages are delayed, not dropped. The
 	// messages of an Arbitrator always have such a limit.
 	MessageCost func(id.Cluster) time.Duration
-	// OnLink is called when the state of the Beats connection to a directory changes. Calls for
-	// one directory are ordered. It must not block for long.
+	// OnLink is called when the state of the Beats connection to a directory changes. It is also
+	// called when the first dials to a data host have failed at all addresses, at the start and after each loss,
+	// with LinkDown and only Remote.UUID. Calls for one directory are ordered.
+	// It must not block for long.
 	OnLink func(remote Remote, state LinkState)
 	// Dial replaces the TCP dialler; nil means TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)

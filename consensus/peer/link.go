@@ -169,6 +169,7 @@ type dialler struct {
 	log          *slog.Logger      // rate-limited, because the peer decides how often its link changes
 	reported     Remote            // the peer as last passed to OnLink
 	wasUp        bool              // the link has been up
+	failureKnown bool              // a failed dial has been reported since the link was last up
 	nextDial     time.Time         // time of the next attempt
 	backoff      time.Duration     // delay after a round in which no address answered
 	nextAddr     int               // index of the next address to try
@@ -271,7 +272,7 @@ func (d *dialler) reportChanges(ctx context.Context, v linkCopy) {
 	}
 
 	if d.state != LinkUp {
-		d.wasUp, d.reported = true, v.remote
+		d.wasUp, d.failureKnown, d.reported = true, false, v.remote
 		d.setState(v.remote, LinkUp)
 		d.log.Info("link up", "peer", d.key.uuid.Short(), "host", v.remote.Host, "addr", v.remote.Addr)
 	}
@@ -401,6 +402,9 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 	if stale || !guessed {
 		d.recordFailure(addr, err)
 	}
+	if stale || d.nextAddr == len(addrs)-1 {
+		d.reportFailure(v)
+	}
 	if stale {
 		d.nextDial = time.Now().Add(staleRedialDelay)
 		return
@@ -411,6 +415,15 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 		d.backoff = rate.Backoff{Min: minRedialDelay, Max: maxRedialDelay}.Next(d.backoff)
 		d.nextDial = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
 	}
+}
+
+// reportFailure tells OnLink once that a data host cannot be reached. Its silence counts only from then on (R60).
+func (d *dialler) reportFailure(v linkCopy) {
+	if d.failureKnown || v.peer.Arbitrator || d.state != LinkDown || d.net.cfg.OnLink == nil {
+		return
+	}
+	d.failureKnown = true
+	d.net.cfg.OnLink(Remote{UUID: d.key.uuid}, LinkDown)
 }
 
 // addrs returns the endpoints to try: the last advertised one, then those of the Peer.

@@ -190,7 +190,9 @@ type box struct {
 	witness     bool
 	up          bool
 	paused      bool
-	incarnation uint64 // incremented at each start and death, which cancels older timers
+	resumedAt   time.Duration // data hosts only
+	incarnation uint64        // incremented at each start and death, which cancels older timers
+	poweredOff  bool          // while it is not up: dials time out instead of being refused
 	dialing     map[int]bool
 	onLink      func(to *box, state peer.LinkState)
 
@@ -220,6 +222,7 @@ func (b *box) later(d time.Duration, do func()) {
 func (b *box) dialAll() {
 	for _, o := range b.cluster.net.boxes {
 		b.cluster.net.dialSoon(b, o)
+		b.cluster.net.reportFailedDial(b, o)
 	}
 }
 

@@ -341,7 +341,7 @@ func (g *group) holdsDurably(m id.Replica, i id.Index, term id.Term) bool {
 	s := g.assignments[m]
 	if s.witness {
 		a := g.cluster.arbAt(s.box)
-		if a.uuid == s.uuid && a.durable.holds(g.id, m, i, term) {
+		if a.liar != nil || a.uuid == s.uuid && a.durable.holds(g.id, m, i, term) { // a liar stores nothing; I2 and I3 show any harm
 			return true
 		}
 		// A directory that an operator has wiped, replaced or made to forget counts with its last contents.

@@ -37,6 +37,10 @@ type host struct {
 	skew     time.Duration // offset of its wall clock
 	sequence uint64        // numbers the statements that it forwards for clients
 
+	unread      []core.Event // frames of data hosts that wait for readsAt; see resumeSlowly
+	readsAt     time.Duration
+	installTime time.Duration // added to each installation of a snapshot
+
 	tickPending bool          // it missed ticks while frozen; one is delivered on resume (pitfall 6)
 	pausedAt    time.Duration // when it last froze
 	frozen      time.Duration // total time frozen, excluding the current pause
@@ -79,6 +83,7 @@ func (h *host) start() {
 	h.incarnation++
 	h.up, h.paused = true, false
 	h.inbox, h.stepping, h.tickPending = nil, false, false
+	h.unread, h.readsAt = nil, 0
 	h.tickets = map[uint64]*request{}
 	if !h.store.open() {
 		h.cluster.after(50*time.Millisecond, h.start)
@@ -122,6 +127,10 @@ func (h *host) tick() {
 // post queues an event for the machine. Events within a few microseconds share one step.
 func (h *host) post(e core.Event) {
 	if !h.up {
+		return
+	}
+	if r, ok := e.(core.Received); ok && r.Role == peer.Member && h.readsAt != 0 {
+		h.unread = append(h.unread, e)
 		return
 	}
 	h.inbox = append(h.inbox, e)
@@ -395,7 +404,7 @@ func (h *host) resume() {
 		return
 	}
 	h.cluster.tracef("%s resumes", h.name)
-	h.paused = false
+	h.paused, h.resumedAt = false, h.cluster.now
 	h.frozen += h.cluster.now - h.pausedAt
 	if h.tickPending && h.up {
 		h.tickPending = false
@@ -405,6 +414,29 @@ func (h *host) resume() {
 		h.stepping = true
 		h.later(h.cluster.between(time.Microsecond, h.maxCPUDelay), h.stepNow)
 	}
+}
+
+// resumeSlowly is like resume, but the frames of other data hosts are read only after d. In a real process,
+// the readers of the connections compete with the timer and with each other.
+func (h *host) resumeSlowly(d time.Duration) {
+	readsAt := h.cluster.now + d
+	queued := h.inbox
+	h.inbox, h.readsAt = nil, readsAt
+	for _, e := range queued {
+		h.post(e)
+	}
+	h.resume()
+
+	h.later(d, func() {
+		if h.readsAt != readsAt {
+			return
+		}
+		unread := h.unread
+		h.unread, h.readsAt = nil, 0
+		for _, e := range unread {
+			h.post(e)
+		}
+	})
 }
 
 // shutDown stops the process as SIGTERM does: it transfers leadership, waits briefly, notifies its

@@ -27,14 +27,16 @@ type network struct {
 
 // path is one direction between two boxes.
 type path struct {
-	cut        bool
-	extraDelay time.Duration // added to every frame's delay
-	line       *lossyLine    // nil on an ordinary path
-	stream     *stream       // nil on an ordinary path
-	held       []func()
-	last       func() // delivers the newest frame again
-	conn       uint64 // the connection's number as the sender sees it, or 0
-	cuts       uint64 // number of cuts; identifies the timeout of an earlier cut
+	cut         bool
+	extraDelay  time.Duration // added to every frame's delay
+	line        *lossyLine    // nil on an ordinary path
+	stream      *stream       // nil on an ordinary path
+	held        []func()
+	connectsAt  time.Duration // no dial succeeds earlier
+	last        func()        // delivers the newest frame again
+	conn        uint64        // the connection's number as the sender sees it, or 0
+	connections uint64        // number of connections made
+	cuts        uint64        // number of cuts; identifies the timeout of an earlier cut
 }
 
 const (
@@ -166,12 +168,41 @@ func (n *network) drop(from, to *box) {
 		p.conn = 0
 		from.onLink(to, peer.LinkDown)
 		n.dialSoon(from, to)
+		n.reportFailedDial(from, to)
 	}
+}
+
+// dialTimeout is the time after which the transport gives up a dial to a data host.
+const dialTimeout = time.Second
+
+// reportFailedDial tells a data host when its first dial to another one has failed, unless they have connected by then.
+func (n *network) reportFailedDial(from, to *box) {
+	if from == to || from.witness || to.witness || from.uuid == to.uuid {
+		return
+	}
+
+	wait, p := dialTimeout, n.path(from, to)
+	if !to.up && !to.poweredOff && !p.cut && !n.path(to, from).cut {
+		wait = 5 * time.Millisecond
+	}
+	connections := p.connections
+	var report func()
+	report = func() {
+		switch {
+		case p.connections != connections:
+		case from.paused || n.cluster.now < from.resumedAt+wait: // a frozen process does not dial
+			from.later(10*time.Millisecond, report)
+		default:
+			from.onLink(to, peer.LinkDown)
+		}
+	}
+	from.later(wait, report)
 }
 
 // notifyDeath lets the peers of b notice its death: by a connection reset if reset is true and the
 // link is intact, and otherwise by a timeout.
 func (n *network) notifyDeath(b *box, reset bool) {
+	b.poweredOff = !reset
 	for _, o := range n.boxes {
 		if o == b {
 			continue
@@ -231,7 +262,7 @@ func (n *network) dial(a, b *box) {
 	if !a.up || !b.up || there.conn == back.conn && there.conn != 0 {
 		return // start dials again
 	}
-	if there.cut || back.cut || a.paused || b.paused {
+	if there.cut || back.cut || a.paused || b.paused || n.cluster.now < max(there.connectsAt, back.connectsAt) {
 		n.dialSoon(a, b)
 		return
 	}
@@ -245,6 +276,8 @@ func (n *network) dial(a, b *box) {
 	n.dropDuplicates(b, a)
 	n.connections++
 	there.conn, back.conn = n.connections, n.connections
+	there.connections++
+	back.connections++
 	a.onLink(b, peer.LinkUp)
 	b.onLink(a, peer.LinkUp)
 	n.sendSequence(a, b, a.announcedSeq)

@@ -108,6 +108,9 @@ func (r *replica) work() {
 	if _, install := r.queue[0].(core.Install); install && h.cluster.chance(0.5) {
 		took += h.cluster.between(0, time.Second) // the time to close one store and open another
 	}
+	if _, install := r.queue[0].(core.Install); install {
+		took += h.installTime
+	}
 	h.later(took, func() {
 		if h.paused {
 			r.work()

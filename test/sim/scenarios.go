@@ -35,7 +35,7 @@ func pair(run func(*cluster)) func(*cluster) {
 
 // scenarios returns all scripted scenarios, grouped by topic.
 func scenarios() []scenario {
-	return slices.Concat(crashScenarios(), partitionScenarios(), diskScenarios(), badDiskScenarios(), linkScenarios(), staleReplicaScenarios(), staleDirScenarios(), twinScenarios(), gateScenarios(), retryScenarios(), snapshotScenarios(), membershipScenarios(), recoveryScenarios(), fourHostScenarios(), timeoutScenarios(), silenceScenarios(), distantWitnessScenarios(), maintenanceScenarios(), lastingScenarios(), powerCutScenarios())
+	return slices.Concat(crashScenarios(), partitionScenarios(), diskScenarios(), badDiskScenarios(), linkScenarios(), staleReplicaScenarios(), staleDirScenarios(), twinScenarios(), gateScenarios(), standInScenarios(), retryScenarios(), snapshotScenarios(), membershipScenarios(), recoveryScenarios(), fourHostScenarios(), timeoutScenarios(), silenceScenarios(), distantWitnessScenarios(), maintenanceScenarios(), lastingScenarios(), powerCutScenarios())
 }
 
 func crashScenarios() []scenario {

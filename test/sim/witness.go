@@ -41,6 +41,7 @@ type witness struct {
 
 	enrolled map[arbitrator.Key]bool // enrollments that this directory has received
 	removed  bool                    // replaced: never started again
+	liar     *liar                   // if set, it responds in place of the machine
 	incoming int                     // messages sent to it, to measure idle traffic
 }
 
@@ -147,6 +148,9 @@ func (a *witness) receive(from, to id.UUID, messages []peer.Message) {
 		if m := &messages[i]; m.Kind == peer.KindEnroll && to == a.uuid {
 			a.enrolled[arbitrator.Key{Cluster: clusterID, Group: m.Group, Replica: m.To}] = true
 		}
+	}
+	if a.liar != nil {
+		messages = a.liar.respond(from, messages)
 	}
 	if a.paused && len(a.inbox) >= maxPausedFrames {
 		return

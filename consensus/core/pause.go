@@ -1,0 +1,61 @@
+package core
+
+import (
+	"slices"
+	"time"
+)
+
+// This file keeps a pause of this process from being blamed on other machines (R60 in docs/internals/quorum.md).
+// It runs inside Machine.Step, which owns all its state.
+//
+// A process that resumes has yet to read what has arrived meanwhile. If a leader took that for the silence
+// of its follower, it would commit with the arbitrator before it has read the heartbeat of its successor, and
+// only an honest arbitrator would stop it.
+//
+// This file only delays decisions and requests leases, so it cannot affect Raft's safety.
+
+// discountPause excludes a pause of this process from all measured delays. The machine is stepped every
+// tick, so Step treats any interval beyond two ticks as a pause.
+func (m *Machine) discountPause(pause time.Duration) {
+	if pause <= 0 || m.ticks == 0 {
+		return
+	}
+
+	m.resumedUntilTick = m.ticks + m.conf.ElectionTick
+	m.disk.discountPause(pause)
+	for _, g := range m.groups {
+		for _, f := range g.feeders {
+			f.discountPause(pause)
+		}
+		g.excuseFollowers(pause + m.conf.Tick) // the whole interval counts as one tick
+
+		// The leader may have stepped down meanwhile, so it is asked before it counts as absent.
+		for _, p := range g.election.standIn.partners {
+			p.leads = false
+		}
+	}
+}
+
+// justResumed reports whether this process has paused within the last election timeout.
+func (m *Machine) justResumed() bool { return m.ticks < m.resumedUntilTick }
+
+// excuseFollowers excludes the time d from the silence of a leader's followers, and from the age of its uncommitted entries.
+func (g *group) excuseFollowers(d time.Duration) {
+	for r := range g.heard {
+		g.heard[r] += d
+	}
+	for i := range g.waiting {
+		g.waiting[i].since += d
+	}
+}
+
+// awaitRedial runs on each tick. A long pause also breaks connections, so it lasts until they have been dialled again.
+func (m *Machine) awaitRedial(g *group) {
+	isRedialled := func(mem Member) bool {
+		l := m.peers[mem.UUID]
+		return !mem.Witness && l != nil && l.contact == contactLostInPause && m.isDialling(l)
+	}
+	if g.leading() && g.engagement.state != ArbitratorEngaged && slices.ContainsFunc(g.conf.ordered, isRedialled) {
+		g.excuseFollowers(m.conf.Tick)
+	}
+}
