@@ -311,6 +311,13 @@ func (cl *cluster) restart(t *testing.T, r *testHost) *testHost {
 	if err := n.Attach(t.Context(), 2, n.list); err != nil {
 		t.Fatal(err)
 	}
+
+	s, _ := n.Status(2)
+	for _, m := range s.Members {
+		if !m.Witness && !slices.ContainsFunc(append(others, n), func(h *testHost) bool { return h.uuid == m.UUID }) {
+			n.LinkChanged(peer.Remote{UUID: m.UUID}, peer.LinkUnreachable)
+		}
+	}
 	return n
 }
 

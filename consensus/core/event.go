@@ -32,8 +32,8 @@ type (
 		Messages []peer.Message
 	}
 
-	// Link reports the state of the connection to a directory. If a data host is not connected,
-	// the shell also reports the first failed dial, as peer.LinkDown (R60).
+	// Link reports the state of the connection to a directory. The shell must also report
+	// peer.LinkUnreachable, or an election without that host waits for maxDialWait (R60).
 	Link struct {
 		Peer  id.UUID
 		State peer.LinkState

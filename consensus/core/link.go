@@ -112,6 +112,10 @@ func (m *Machine) sendGoodbye() {
 func (m *Machine) linkChanged(e Link) {
 	l := m.peer(e.Peer)
 	m.trackDial(l, e)
+	if e.State == peer.LinkUnreachable {
+		return
+	}
+
 	l.connected = e.State == peer.LinkUp
 	l.changedAt = m.now
 	l.probe.dueAt = m.now

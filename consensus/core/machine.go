@@ -82,7 +82,7 @@ func NewMachine(conf Config, self id.UUID, reader LogReader) *Machine {
 // Step processes events in order and returns the resulting effects. now is a monotonic time. The
 // returned slice is valid only until the next call.
 func (m *Machine) Step(now time.Duration, events []Event) []Effect {
-	m.discountPause(now - m.now - 2*m.conf.Tick)
+	m.discountPause(now)
 	m.now = now
 	for _, e := range events {
 		m.handle(e)

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // This file keeps a pause of this process from being blamed on other machines (R60 in docs/internals/quorum.md).
@@ -14,25 +16,42 @@ import (
 //
 // This file only delays decisions and requests leases, so it cannot affect Raft's safety.
 
-// discountPause excludes a pause of this process from all measured delays. The machine is stepped every
-// tick, so Step treats any interval beyond two ticks as a pause.
-func (m *Machine) discountPause(pause time.Duration) {
+// discountPause excludes a pause of this process, which has ended at now, from all measured delays. The machine
+// is stepped every tick, so any interval beyond two ticks is a pause.
+func (m *Machine) discountPause(now time.Duration) {
+	pause := now - m.now - 2*m.conf.Tick
 	if pause <= 0 || m.ticks == 0 {
 		return
 	}
 
-	m.resumedUntilTick = m.ticks + m.conf.ElectionTick
 	m.disk.discountPause(pause)
 	for _, g := range m.groups {
 		for _, f := range g.feeders {
 			f.discountPause(pause)
 		}
-		g.excuseFollowers(pause + m.conf.Tick) // the whole interval counts as one tick
+		m.restartSilence(g, now, pause)
 
 		// The leader may have stepped down meanwhile, so it is asked before it counts as absent.
 		for _, p := range g.election.standIn.partners {
 			p.leads = false
 		}
+	}
+	m.resumedUntilTick = m.ticks + m.conf.ElectionTick
+}
+
+// restartSilence gives the responsive followers of a leader their whole timeout after a pause. A further pause
+// only counts as one tick, or a process that keeps pausing would never notice a dead follower.
+func (m *Machine) restartSilence(g *group, now, pause time.Duration) {
+	var responsive []id.Replica
+	for r := range g.heard {
+		if !m.justResumed() && m.responsive(g, r) {
+			responsive = append(responsive, r)
+		}
+	}
+
+	g.excuseFollowers(pause + m.conf.Tick)
+	for _, r := range responsive {
+		g.heard[r] = now
 	}
 }
 

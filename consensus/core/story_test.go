@@ -370,7 +370,7 @@ func (cl *cluster) restart(name string) {
 		switch {
 		case n == name:
 		case cl.offline[n] || cl.unplugged[n] || cl.unplugged[name]:
-			a.inbox = append(a.inbox, Link{Peer: cl.hosts[n].uuid, State: peer.LinkDown})
+			a.inbox = append(a.inbox, Link{Peer: cl.hosts[n].uuid, State: peer.LinkUnreachable})
 		default:
 			a.inbox = append(a.inbox, Link{Peer: cl.hosts[n].uuid, State: peer.LinkUp})
 		}

@@ -73,10 +73,8 @@ type Config struct {
 	// returned time, after a burst of one second. Excess messages are delayed, not dropped. The
 	// messages of an Arbitrator always have such a limit.
 	MessageCost func(id.Cluster) time.Duration
-	// OnLink is called when the state of the Beats connection to a directory changes. It is also
-	// called when the first dials to a data host have failed at all addresses, at the start and after each loss,
-	// with LinkDown and only Remote.UUID. Calls for one directory are ordered.
-	// It must not block for long.
+	// OnLink is called when the state of the Beats connection to a directory changes, and with
+	// LinkUnreachable. Calls for one directory are ordered. It must not block for long.
 	OnLink func(remote Remote, state LinkState)
 	// Dial replaces the TCP dialler; nil means TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -113,11 +111,15 @@ const (
 	LinkDown    LinkState = iota // connection lost, cause unknown
 	LinkUp                       // connected and authenticated
 	LinkRefused                  // connection lost and redial refused: the process has exited (R15, R32)
+
+	// LinkUnreachable is only passed to Config.OnLink, with no more than Remote.UUID; the state stays LinkDown. It means
+	// that dials to a data host have failed at all addresses (R60). It is reported once after the start and after each loss.
+	LinkUnreachable
 )
 
-// String returns "down", "up" or "refused".
+// String returns "down", "up", "refused" or "unreachable".
 func (s LinkState) String() string {
-	return [...]string{"down", "up", "refused"}[s]
+	return [...]string{"down", "up", "refused", "unreachable"}[s]
 }
 
 // A Peer is a directory that a Net keeps connections to.

@@ -185,7 +185,9 @@ type member struct {
 	mu     sync.Mutex
 	got    []Message
 	events []string
-	lines  []string // logged
+
+	unreachable int      // the events of that kind, which are not in events
+	lines       []string // logged
 }
 
 // Write records one log line.
@@ -210,6 +212,10 @@ func (n *fakeNet) join(t *testing.T, number byte, self Identity, change func(*Co
 		OnLink: func(r Remote, s LinkState) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
+			if s == LinkUnreachable {
+				m.unreachable++
+				return
+			}
 			m.events = append(m.events, fmt.Sprintf("%d %v", r.UUID[0], s))
 		},
 	}

@@ -423,7 +423,7 @@ func (d *dialler) reportFailure(v linkCopy) {
 		return
 	}
 	d.failureKnown = true
-	d.net.cfg.OnLink(Remote{UUID: d.key.uuid}, LinkDown)
+	d.net.cfg.OnLink(Remote{UUID: d.key.uuid}, LinkUnreachable)
 }
 
 // addrs returns the endpoints to try: the last advertised one, then those of the Peer.

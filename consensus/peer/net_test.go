@@ -157,6 +157,30 @@ func TestPartition(t *testing.T) {
 	})
 }
 
+// A host reports once that its dials fail: after its start, and again after it has lost a connection.
+func TestUnreachableIsReportedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		self := Identity{Cluster: testCluster, Secret: testSecret}
+		a, b := n.join(t, 1, self, nil), n.join(t, 2, self, nil)
+		wantAfter := func(cut bool, want int) {
+			t.Helper()
+			n.setCut(a.addr, cut)
+			n.setCut(b.addr, cut)
+			a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{"nowhere:1", b.addr}}})
+			time.Sleep(20 * time.Second)
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			if a.unreachable != want {
+				t.Errorf("cut %t: %d reports, want %d", cut, a.unreachable, want)
+			}
+		}
+		wantAfter(true, 1)
+		wantAfter(false, 1)
+		wantAfter(true, 2)
+	})
+}
+
 // One working direction is enough: if the smaller UUID cannot dial, the larger one does.
 func TestOneWayToDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -193,7 +193,7 @@ func (n *network) reportFailedDial(from, to *box) {
 		case from.paused || n.cluster.now < from.resumedAt+wait: // a frozen process does not dial
 			from.later(10*time.Millisecond, report)
 		default:
-			from.onLink(to, peer.LinkDown)
+			from.onLink(to, peer.LinkUnreachable)
 		}
 	}
 	from.later(wait, report)

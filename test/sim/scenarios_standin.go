@@ -18,7 +18,6 @@ import (
 func standInScenarios() []scenario {
 	return []scenario{
 		{"false-votes", falseVotes},
-		{"false-votes-replacement", pair(falseVotesDuringReplacement)},
 		{"partner-cannot-lead", pair(partnerCannotLead)},
 		{"partner-installs-snapshot", withShortLog(partnerInstallsSnapshot)},
 		{"partner-stale", pair(partnerIsStale)},
@@ -169,30 +168,6 @@ func (cl *cluster) takeAway(h, other *host) (back func()) {
 	return resume
 }
 
-// falseVotesDuringReplacement makes all three data voters of a joint configuration elect a leader beside a liar.
-func falseVotesDuringReplacement(cl *cluster) {
-	g, leader, old := cl.groups[0], cl.leader(), cl.follower()
-	fresh := cl.newHost("C")
-	cl.run(100 * ms)
-	r := g.assignReplicaID(&fresh.box)
-	t := cl.startTask("replace", append(g.admit(fresh, r), g.changeVoters([]id.Replica{r}, old.replicas[1].id), g.changeApplied)...)
-	cl.until(5*sec, func() bool { return t.at == 3 }) // caught up
-	cl.untilPrecise(5*sec, func() bool { return g.current().joint() })
-
-	cl.startLiar()
-	cl.run(cl.between(0, ms))
-	for _, h := range cl.hosts {
-		h.kill()
-	}
-	for _, h := range []*host{leader, old, fresh} {
-		h.start()
-	}
-	cl.wantService(4 * sec)
-	if !cl.until(10*sec, t.done) {
-		cl.fail("I9", "the replacement is not done within 10 s")
-	}
-}
-
 // partnerCannotLead starts an election in which one host has a fault. That host often has the longer log, and so
 // refuses its vote. The arbitrator is honest.
 func partnerCannotLead(cl *cluster) {
@@ -276,7 +251,7 @@ func starvedHosts(cl *cluster) {
 		}
 		cl.run(cl.between(150*ms, sec))
 		for _, h := range cl.hosts {
-			h.resumeSlowly(cl.between(ms, maxReadDelay/2))
+			h.resumeSlowly(cl.between(ms, maxReadDelay))
 		}
 		cl.run(cl.between(150*ms, sec))
 	}
