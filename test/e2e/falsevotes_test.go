@@ -104,6 +104,22 @@ func (v *falseVoter) receive(from peer.Remote, _ peer.Class, msgs []peer.Message
 	}
 }
 
+func (v *falseVoter) setOnVote(f func(to id.Host, response peer.Message)) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.onVote = f
+}
+
+// nameLaterTerm tells a host that each group has a later term than that of its last feed. The caller must hold mu.
+func (v *falseVoter) nameLaterTerm(to id.Host, ahead id.Term) {
+	for _, ack := range v.lastFeed {
+		for replica := range ack.From + 2 { // any ID that the host's replica can have
+			later := &peer.Answer{Seq: 1, Term: ack.Answer.Term + ahead}
+			v.send(to, peer.Message{Kind: peer.KindAnswer, Group: ack.Group, From: ack.From, To: replica, Answer: later})
+		}
+	}
+}
+
 // checkUnharmed checks that the pair gets in sync, and that both hosts serve the given number of rows.
 func (v *falseVoter) checkUnharmed(t *testing.T, rows int64) {
 	t.Helper()
@@ -121,8 +137,7 @@ func TestFalseVotesInNewDatabase(t *testing.T) {
 	insertRows(t, v.Client, 0, 1)
 
 	held := map[id.Group]map[id.Host]peer.Message{}
-	v.mu.Lock()
-	v.onVote = func(to id.Host, response peer.Message) {
+	v.setOnVote(func(to id.Host, response peer.Message) {
 		if response.Raft.GetType() == raftpb.MsgVoteResp {
 			v.send(to, response)
 			return
@@ -136,11 +151,10 @@ func TestFalseVotesInNewDatabase(t *testing.T) {
 			}
 			delete(held, response.Group)
 		}
-	}
-	v.mu.Unlock()
+	})
 
-	for n := range 3 {
-		query(t, v.Client, fmt.Sprintf("CREATE DATABASE new%d REPLICA 2 VGROUPS 12", n))
+	for n := range 2 {
+		query(t, v.Client, fmt.Sprintf("CREATE DATABASE new%d REPLICA 2 VGROUPS 32", n))
 		v.checkUnharmed(t, 1)
 	}
 }
@@ -151,34 +165,33 @@ func TestFalseVoteAfterPause(t *testing.T) {
 	t.Parallel()
 	v := startFalseVoter(t)
 
-	for round := range 2 {
+	// The paused host reads the later term and its successor's heartbeats in either order.
+	for round := range 4 {
 		old := v.Master("d")
-		paused, other := id.Host(old+1), id.Host(2-old)
-		v.Hosts[old].Freeze()
-		insertRows(t, dial(t, v.Hosts[1-old]), 5*round, 5*round+5)
+		paused, standby := v.Hosts[old], v.Hosts[1-old]
+		paused.Freeze()
+		insertRows(t, dial(t, standby), 5*round, 5*round+5)
 
-		v.mu.Lock()
-		v.onVote = func(to id.Host, response peer.Message) {
-			if to == paused {
+		v.setOnVote(func(to id.Host, response peer.Message) {
+			if to == id.Host(old+1) {
 				v.send(to, response)
 			}
-		}
-		for _, ack := range v.lastFeed {
-			for host, ahead := range map[id.Host]id.Term{other: 1, paused: 100} {
-				for _, to := range []id.Replica{1, 2} {
-					later := &peer.Answer{Seq: 1, Term: ack.Answer.Term + ahead}
-					v.send(host, peer.Message{Kind: peer.KindAnswer, Group: ack.Group, From: ack.From, To: to, Answer: later})
-				}
-			}
-		}
-		v.mu.Unlock()
+		})
+		deposed := standby.CountLog("lost leadership")
+		await(t, "the standby is deposed", func() bool {
+			v.mu.Lock()
+			v.nameLaterTerm(id.Host(2-old), 1)
+			v.nameLaterTerm(id.Host(old+1), 100)
+			v.mu.Unlock()
+			return standby.CountLog("lost leadership") >= deposed+2 // the mnode and the vgroup
+		})
 
-		v.Hosts[old].Thaw()
+		elected := standby.CountLog("became leader") + paused.CountLog("became leader")
+		paused.Thaw()
+		await(t, "both groups have a leader", func() bool {
+			return standby.CountLog("became leader")+paused.CountLog("became leader") >= elected+2
+		})
+		v.setOnVote(nil)
 		v.checkUnharmed(t, int64(5*round+5))
-
-		v.mu.Lock()
-		v.onVote = nil
-		v.mu.Unlock()
-		awaitIdle(t, v.Client)
 	}
 }
