@@ -179,8 +179,6 @@ func (m *Machine) campaignIfDue(g *group) {
 // renewed its lease or fed new entries to the arbitrator since the pre-vote. The delay lets a
 // candidate that can win do so.
 func (m *Machine) campaignAfterDeposition(g *group) {
-	m.announceStepDown(g)
-
 	// A leader that steps down within its term still has its own vote, and the target of a
 	// transfer has received it. Its request can also arrive just after another message of the new term.
 	if g.leader == 0 && g.node.BasicStatus().GetVote() == raft.None && !m.disk.hung && !m.stopping {

@@ -188,6 +188,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		return
 	case raftpb.MsgVote:
 		m.detectSplitVote(g, r)
+		g.refuseOldVote(r)
 	case raftpb.MsgPreVoteResp, raftpb.MsgVoteResp:
 		m.receiveVote(g, sender, r)
 		return

@@ -132,6 +132,14 @@ func (m *Machine) announceStepDown(g *group) {
 	}
 }
 
+// refuseOldVote responds to a request for a vote in an earlier term, which the library would ignore. An arbitrator could
+// otherwise make this replica seem absent by naming a later term. The library does refuse a pre-vote for such a term.
+func (g *group) refuseOldVote(r *raftpb.Message) {
+	if id.Term(r.GetTerm()) < g.raftTerm() && g.conf.pairsOnly() {
+		_ = g.node.Step(&raftpb.Message{Type: raftpb.MsgPreVote.Enum(), From: r.From, To: r.To, Term: r.Term})
+	}
+}
+
 // forgetPartners discards what is known about the replicas on host u. The messages before a connection were lost.
 func (m *Machine) forgetPartners(u id.UUID) {
 	for _, g := range m.groups {
