@@ -14,10 +14,10 @@ import (
 // rulesFile states the rules and names the test of each.
 const rulesFile = "docs/internals/quorum.md"
 
-// allRules lists the required rules: R1 to R60, R10b and R11b.
+// allRules lists the required rules: R1 to R61, R10b and R11b.
 func allRules() []string {
 	var list []string
-	for n := uint64(1); n <= 60; n++ {
+	for n := uint64(1); n <= 61; n++ {
 		list = append(list, "R"+itoa(n))
 		if n == 10 || n == 11 {
 			list = append(list, "R"+itoa(n)+"b")
