@@ -45,6 +45,14 @@ func checkNumericBound(env *expr.Env, bound sql.Expr) error {
 	if contains(namesTime, bound) {
 		return nil
 	}
+
+	// A duration counts in the database's unit, so 1798451561000 - 1h is no recent time in any unit.
+	if start := shiftedOperand(bound); start != nil {
+		if err := checkNumericBound(env, start); err != nil {
+			return err
+		}
+	}
+
 	n, ok, err := constantTime(env, bound)
 	if !ok {
 		return err
@@ -56,6 +64,23 @@ func checkNumericBound(env *expr.Env, bound sql.Expr) error {
 	return errorf(errcode.DeleteWhere, "DELETE: %s is %s in this database, whose PRECISION is '%s', but %s as %s: "+
 		"write the time that you mean in single quotes", sql.Brief(bound), describeTime(env.Precision.Time(n)), env.Precision,
 		describeTime(meant), how)
+}
+
+// shiftedOperand returns x if e is x plus or minus a duration, and otherwise nil.
+func shiftedOperand(e sql.Expr) sql.Expr {
+	b, ok := e.(*sql.Binary)
+	if !ok || b.Op != sql.OpAdd && b.Op != sql.OpSub {
+		return nil
+	}
+	_, startsWithDuration := b.X.(sql.Duration)
+	_, endsWithDuration := b.Y.(sql.Duration)
+	switch {
+	case endsWithDuration && !startsWithDuration:
+		return b.X
+	case startsWithDuration && !endsWithDuration:
+		return b.Y
+	}
+	return nil
 }
 
 func describeTime(t time.Time) string {
