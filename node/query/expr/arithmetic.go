@@ -171,6 +171,15 @@ func binaryMath(f func(x, y float64) float64) scalarFunc {
 	}
 }
 
+// compileMod is exact for integers, like the operator %.
+func compileMod(c *call) (*Expr, error) {
+	x, y := c.args[0], c.args[1]
+	if !x.isWhole() || !y.isWhole() {
+		return binaryMath(modulo)(c)
+	}
+	return c.exactArithmetic(sql.OpMod, x, y), c.checkExact(c.source, x, y)
+}
+
 func compilePow(c *call) (*Expr, error) {
 	x, y := c.args[0], c.args[1]
 	result := c.binaryFloats(x, y, pairwise(math.Pow))

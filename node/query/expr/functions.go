@@ -74,7 +74,7 @@ var sections = []struct {
 		{Name: "truncate", Aliases: []string{"trunc"}, params: params{numberX, numberClass.named("digits").optional()},
 			scalar:      rounding(math.Trunc),
 			Description: "Like ROUND, but rounds towards zero.", Example: "SELECT TRUNCATE(litres, -1) FROM well"},
-		{Name: "mod", params: params{numberX, numberClass.named("y")}, scalar: binaryMath(modulo),
+		{Name: "mod", params: params{numberX, numberClass.named("y")}, scalar: compileMod,
 			Description: "The remainder of x / y, with the sign of x.", Example: "SELECT MOD(litres, 7) FROM well"},
 		{Name: "pow", Aliases: []string{"power"}, params: params{numberX, numberClass.named("y")},
 			scalar:      compilePow,
