@@ -24,6 +24,15 @@ func newTo(v *meta.View, name string) (pipes []uint64) {
 	return pipes
 }
 
+// markNew makes the named databases new to p. It ignores those that do not exist.
+func markNew(v *meta.View, p meta.Pipe, names []string) {
+	for _, name := range names {
+		if db := mutableDatabase(v, name); db != nil {
+			db.NewTo = append(slices.Clip(db.NewTo), p.Number)
+		}
+	}
+}
+
 // AcceptDatabase records that the sink of a pipe has accepted a database. It is idempotent.
 type AcceptDatabase struct {
 	Database string

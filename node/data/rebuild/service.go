@@ -122,9 +122,15 @@ func stateOf(v *meta.View, host invite.Offer) State {
 	}
 
 	s.Records.Users, s.Records.DroppedUsers = v.Users, v.DroppedUsers
+	s.Records.NewDatabases = map[string][]string{}
 	for _, p := range v.Pipes {
 		p.Sink = v.SinkOf(p)
 		s.Records.Pipes = append(s.Records.Pipes, p)
+		for _, db := range v.Databases {
+			if db.IsNewTo(p) {
+				s.Records.NewDatabases[p.Name] = append(s.Records.NewDatabases[p.Name], db.Name)
+			}
+		}
 	}
 	for _, db := range v.Databases {
 		if db.ReadOnly {
@@ -166,7 +172,7 @@ func (s *Service) Restore(ctx context.Context, r Records) error {
 		}
 	}
 	for _, p := range r.Pipes {
-		if err := s.exec(ctx, pipeCommand(p)); err != nil {
+		if err := s.exec(ctx, pipeCommand(p, r.NewDatabases[p.Name])); err != nil {
 			return fmt.Errorf("restore pipe %s: %w", p.Name, err)
 		}
 	}
@@ -206,10 +212,10 @@ func userCommand(v *meta.View, u meta.User) command.Command {
 	}
 }
 
-func pipeCommand(p meta.Pipe) command.Command {
+func pipeCommand(p meta.Pipe, newDatabases []string) command.Command {
 	sink := p.Sink
 	return command.CreatePipe{
-		Name: p.Name, Lenient: true, Stopped: true, Suffix: p.Suffix, NoRemovals: p.NoRemovals,
+		Name: p.Name, Lenient: true, Stopped: true, Suffix: p.Suffix, NoRemovals: p.NoRemovals, NewDatabases: newDatabases,
 		Change: command.PipeChange{
 			All: p.All, Databases: p.Databases, Forwarding: new(!p.OwnOnly), Users: &p.Users, Merge: &p.Merge,
 			Hosts: sink.URLs, User: sink.User, Password: sink.Password, CA: &sink.CA, Interval: &sink.Interval,

@@ -58,6 +58,8 @@ type Records struct {
 	PrimarySite string `json:",omitempty"`
 
 	DroppedUsers []meta.DroppedUser `json:",omitempty"`
+	// NewDatabases lists, by the name of a pipe, the databases that its sink has not accepted.
+	NewDatabases map[string][]string `json:",omitempty"`
 }
 
 // NewKey returns a recovery key. The operator keeps private, and the setting conf.RecoveryKey holds public.
