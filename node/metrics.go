@@ -71,7 +71,8 @@ func publicObject(f alarm.Finding) string {
 	case "database", "stream", "alarm", "user":
 		return kind + " ***"
 	}
-	return f.Object
+	object, _, _ := strings.Cut(f.Object, meta.SenderPrefix)
+	return object
 }
 
 // collectAlarms writes the alarms as metrics. Alarms for which objectOf returns the same text share a series.

@@ -135,3 +135,16 @@ func TestAlarmMetrics(t *testing.T) {
 		}
 	})
 }
+
+func TestPublicObjectNamesNoDatabaseOrAccount(t *testing.T) {
+	for object, want := range map[string]string{
+		"database plant (user line2)":                  "database ***",
+		"a missing or forbidden database (user line2)": "a missing or forbidden database",
+		"alarm tank_full (late rows)":                  "alarm ***",
+		"pipe twin":                                    "pipe twin",
+	} {
+		if got := publicObject(alarm.Finding{Object: object}); got != want {
+			t.Errorf("%s: got %q, want %q", object, got, want)
+		}
+	}
+}
