@@ -159,8 +159,8 @@ func decodePlugin[T any](s section) (settings T, _ error) {
 		return settings, err
 	}
 	kind, name, _ := strings.Cut(s.name, ".")
-	if len(file[kind][name]) != 1 {
-		return settings, errors.New("expected one plugin")
+	if len(file) != 1 || len(file[kind]) != 1 || len(file[kind][name]) != 1 {
+		return settings, errors.New("a table of another plugin follows its settings: move that table above the output")
 	}
 	return file[kind][name][0], nil
 }
@@ -172,13 +172,34 @@ func encodeKeys(settings map[string]any, keys []string) (text string, _ error) {
 		if !ok {
 			continue
 		}
-		var line bytes.Buffer
-		if err := toml.NewEncoder(&line).SetTablesInline(true).Encode(map[string]any{key: value}); err != nil {
+		encoded, err := encodeValue(value)
+		if err != nil {
 			return "", err
 		}
-		text += "\n  " + strings.TrimSpace(line.String())
+		text += "\n  " + key + " = " + encoded
 	}
 	return text, nil
+}
+
+// encodeValue returns value as TOML on one line. The library would put a key such as line.id in single quotes,
+// which Telegraf cannot parse.
+func encodeValue(value any) (string, error) {
+	table, isTable := value.(map[string]any)
+	if !isTable {
+		var line bytes.Buffer
+		err := toml.NewEncoder(&line).SetTablesInline(true).Encode(map[string]any{"v": value})
+		return strings.TrimSpace(strings.TrimPrefix(line.String(), "v = ")), err
+	}
+
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(table)) {
+		encoded, err := encodeValue(table[key])
+		if err != nil {
+			return "", err
+		}
+		pairs = append(pairs, strconv.Quote(key)+" = "+encoded)
+	}
+	return "{" + strings.Join(pairs, ", ") + "}", nil
 }
 
 func (s outputSettings) outputs() (o outputs, err error) {
@@ -189,6 +210,9 @@ func (s outputSettings) outputs() (o outputs, err error) {
 	}
 	if !plainName.MatchString(o.Account) || o.Password == "" || o.Database == "" || len(o.URLs) == 0 {
 		return o, errors.New(`expected urls, a bucket, and a token of the form "ACCOUNT:PASSWORD"`)
+	}
+	if _, policy, found := strings.Cut(o.Database, "/"); found {
+		return o, fmt.Errorf("the new outputs cannot name a retention policy: remove %q from the bucket first", "/"+policy)
 	}
 
 	// A distant link may have needed a longer timeout.

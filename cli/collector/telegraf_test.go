@@ -102,7 +102,8 @@ func TestRenewalKeepsEdits(t *testing.T) {
 		{old + input + output, input + output, 1},
 		{output + old, output, 1},
 		{old + "  tagexclude = ['host']\n", "tagexclude = ['host']", 2},
-		{old + "  [outputs.influxdb_v2.tagpass]\n    cpu = ['cpu0']\n", "tagpass = {cpu = ['cpu0']}", 2},
+		{old + "  [outputs.influxdb_v2.tagpass]\n    cpu = ['cpu0']\n", `tagpass = {"cpu" = ['cpu0']}`, 2},
+		{old + "  tagdrop = {\"line.id\" = ['7'], a = ['8']}\n", `tagdrop = {"a" = ['8'], "line.id" = ['7']}`, 2},
 		{old + "  tls_cert = '/etc/c.pem'\n", "tls_cert = '/etc/c.pem'", 3},
 		{edit("namedrop = [", "namedrop = ['disk*', "), `namedrop = ["tnode_buffer", "disk*"`, 2},
 		{edit("PASSWORD", `${SECRET}:\"`), `${SECRET}:\""`, 3},
@@ -123,15 +124,19 @@ func TestRenewalRefusesWhatItWouldLose(t *testing.T) {
 		t.Fatal(err)
 	}
 	for text, want := range map[string]string{
-		"":                                        "no output",
-		"remote_write:\n  - url: http://a\n":      "no output",
-		old + "  bucket_tag = 'db'\n":             "bucket_tag",
-		old + "  metricpass = 'true'\n":           "metricpass",
-		old + "  urls = [\n":                      "toml",
-		old + released(t, "mqtt"):                 "a file of its own",
-		current + "  tagexclude = ['host']\n":     "differ",
-		strings.Replace(old, "line2:", "", 1):     "ACCOUNT:PASSWORD",
-		strings.Replace(old, `"2s"`, `"soon"`, 1): "timeout",
+		"":                                                    "no output",
+		"remote_write:\n  - url: http://a\n":                  "no output",
+		old + "  bucket_tag = 'db'\n":                         "bucket_tag",
+		old + "  metricpass = 'true'\n":                       "metricpass",
+		old + "  urls = [\n":                                  "toml",
+		old + released(t, "mqtt"):                             "a file of its own",
+		current + "  tagexclude = ['host']\n":                 "differ",
+		old + "[inputs.system.tags]\n  a = 'b'\n":             "above the output",
+		old + "[[inputs.modbus.request]]\n":                   "above the output",
+		old + "[[outputs.\"file\"]]\n":                        "above the output",
+		strings.Replace(old, `"plant"`, `"plant/autogen"`, 1): `remove "/autogen"`,
+		strings.Replace(old, "line2:", "", 1):                 "ACCOUNT:PASSWORD",
+		strings.Replace(old, `"2s"`, `"soon"`, 1):             "timeout",
 	} {
 		if _, err := parseTelegrafFile(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q for\n%s", err, want, text)
