@@ -50,7 +50,6 @@ func (cfg config) render() (string, error) { return render(cfg.Program, cfg) }
 func render(name string, data any) (string, error) {
 	funcs := template.FuncMap{
 		"quote": strconv.Quote, "list": tomlList, "restartAdvice": restartAdvice,
-		"narrow": func() string { return narrowFilter },
 		"report": func() string { return reportName },
 	}
 	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")

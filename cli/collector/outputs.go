@@ -34,8 +34,11 @@ const (
 	minWideBuffer = 100_000
 
 	// narrowFilter selects the metrics of which a batch always fits into a request. The output for InfluxDB 1
-	// would drop a longer batch.
-	narrowFilter = "size(fields) <= 15 && fields.all(k, type(fields[k]) != string || size(fields[k]) <= 200)"
+	// would drop a longer batch. Narrow appends the limit for the bytes of a metric's names and values.
+	narrowFilter = "size(fields) <= 15 && size(bytes('%s%s%s'.format([name, tags, fields]))) <= "
+
+	// maxBatchText limits the names and values of a batch. The rest of a request's 16 MiB is for escapes and timestamps.
+	maxBatchText = 12 << 20
 
 	// wideShare is Rate divided by the rate of the other metrics. With 16 fields, they carry more values than Rate.
 	wideShare = 12
@@ -84,6 +87,9 @@ func (o outputs) Alias() string { return aliasPrefix + o.Account }
 func (o outputs) Batch() int {
 	return int(float64(o.Rate) * o.Timeout.Seconds() / 2 * (100 + headroom) / 100)
 }
+
+// Narrow returns the filter of the output for InfluxDB 1.
+func (o outputs) Narrow() string { return narrowFilter + strconv.Itoa(maxBatchText/o.Batch()) }
 
 // highestRate returns the limit of Rate. A longer timeout needs a larger batch for the same rate.
 func (o outputs) highestRate() int { return int(min(maxRate, maxRate*defaultTimeout/o.Timeout)) }

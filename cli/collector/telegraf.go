@@ -30,6 +30,7 @@ type section struct {
 var (
 	sectionStart   = regexp.MustCompile(`(?m)^(?:#.*\n)*[ \t]*\[\[?[ \t]*(\w+(?:\.\w+)?)[ \t]*\].*\n?`)
 	generatedAlias = regexp.MustCompile(`(?m)^\s*alias\s*=\s*"` + aliasPrefix + `.*?(-report)?"`)
+	generatedPass  = regexp.MustCompile(`^(!\()?` + regexp.QuoteMeta(narrowFilter) + `\d+\)?$`)
 	lenient        = regexp.MustCompile(`(?m)^[^#\n]*handling=lenient`)
 	ceiling        = regexp.MustCompile(`ceiling=(\d+)`)
 	windowSetting  = regexp.MustCompile(`(?m)^[ \t]*max_undelivered_messages\s*=.*\n`)
@@ -138,7 +139,7 @@ func decodeOutput(s section) (o outputs, err error) {
 			return o, fmt.Errorf("the new outputs cannot keep the setting %s: remove it first", key)
 		}
 	}
-	if !slices.Contains([]string{"", narrowFilter, "!(" + narrowFilter + ")"}, settings.Metricpass) {
+	if settings.Metricpass != "" && !generatedPass.MatchString(settings.Metricpass) {
 		return o, errors.New("the new outputs need metricpass for themselves: move your filter to the inputs first")
 	}
 

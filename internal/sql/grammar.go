@@ -633,7 +633,7 @@ func optionTable() [][]string {
 	for _, o := range options {
 		_, defaultValue, _ := strings.Cut(o.defaultSetting().String(), " ")
 		if o.names == "replica" {
-			defaultValue = "by the number of hosts"
+			defaultValue = "by hosts"
 		}
 		rows = append(rows, []string{strings.ToUpper(strings.ReplaceAll(o.names, " ", ", ")), o.values(), defaultValue})
 	}

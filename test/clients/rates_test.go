@@ -222,6 +222,18 @@ func TestSiteRate(t *testing.T) {
 			f.awaitAll()
 		}
 	})
+	run("long tags", func(s site) {
+		s.install("line2")
+		config := strings.ReplaceAll(readText(s.T, s.file), `flush_interval = "1s"`, `flush_interval = "5s"`) // fills a batch
+		config += "[global_tags]\n"
+		for i := range 18 {
+			config += fmt.Sprintf("label%d = '%s'\n", i, strings.Repeat("x", 200))
+		}
+		must(s.T, os.WriteFile(s.file, []byte(config), 0o600))
+		f := s.startSensors(1)
+		f.run(10_000, time.Second)
+		f.awaitAll()
+	})
 	run("full buffer", site.checkFullBuffer)
 	run("renewal", site.checkRenewal)
 }
