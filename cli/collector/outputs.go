@@ -65,6 +65,7 @@ type outputs struct {
 	Timeout       time.Duration
 	FlushInterval string
 	MinBuffer     int
+	statesCeiling bool // it was read from a file that has separate outputs for narrow and wide metrics
 
 	// The settings that a user may have added. Each line of the two texts follows a newline.
 	Connection   string            // TOML for all outputs
@@ -97,14 +98,24 @@ func (o outputs) highestRate() int { return int(min(maxRate, maxRate*defaultTime
 // Buffer returns the number of metrics that Telegraf keeps while it cannot write.
 func (o outputs) Buffer() int { return max(int(float64(o.Rate)*outageSeconds), minBuffer, o.MinBuffer) }
 
-// WideRate is like Rate for the metrics that narrowFilter rejects.
-func (o outputs) WideRate() int { return o.Rate / wideShare }
-
-// WideBatch is like Batch for WideRate. A failure ends a flush of the output for InfluxDB 2, so that output
-// writes one batch on average for each timeout and the wait for the next flush.
-func (o outputs) WideBatch() int {
-	return int(float64(o.Rate) * (o.Timeout + time.Second).Seconds() / wideShare)
+// rateOfBatch is the inverse of Batch.
+func (o outputs) rateOfBatch(size int) int {
+	return int(float64(size) * 100 / (100 + headroom) * 2 / o.Timeout.Seconds())
 }
+
+// WideRate is like Rate for the metrics that narrowFilter rejects. Below DefaultRate it falls only once its batch
+// would exceed the other one, so that a renewed file writes them no slower than before.
+func (o outputs) WideRate() int {
+	withSameBatch := int(float64(o.Batch()) / o.wideCycle().Seconds())
+	return max(o.Rate/wideShare, min(DefaultRate/wideShare, withSameBatch))
+}
+
+// wideCycle returns the mean time of a batch of the output for InfluxDB 2. A failure ends its flush, so it
+// writes one batch on average for each timeout and the wait for the next flush.
+func (o outputs) wideCycle() time.Duration { return o.Timeout + time.Second }
+
+// WideBatch is like Batch for WideRate.
+func (o outputs) WideBatch() int { return int(float64(o.WideRate()) * o.wideCycle().Seconds()) }
 
 // WideBuffer is like Buffer for WideRate.
 func (o outputs) WideBuffer() int { return max(minWideBuffer, o.MinBuffer) }

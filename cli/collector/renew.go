@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"strconv"
 
@@ -19,7 +20,7 @@ const maxFileBytes = 16 << 20
 // Renew replaces the outputs in the Telegraf configuration at path, and writes the next steps to log.
 // It changes nothing in the cluster, and a repetition changes nothing at all.
 //
-// rate must have passed CheckRate. With 0, the file keeps its rate, unless the collector uses over half of that.
+// rate must have passed CheckRate. With 0, Renew chooses it by outputs.rateFor.
 func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.Writer) error {
 	before, err := readLimited(path)
 	if err != nil {
@@ -29,15 +30,12 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
-	present, err := presentRate(ctx, c, f.outputs)
+	present, err := presentTraffic(ctx, c, f.outputs)
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
 
-	// Thousands keep a repetition from changing the file for a small change of the rate.
-	const step = 1000
-	needed := (2*present + step/2) / step * step
-	f.outputs.Rate = min(cmp.Or(rate, max(f.outputs.Rate, needed)), f.outputs.highestRate())
+	f.outputs.Rate = min(cmp.Or(rate, f.outputs.rateFor(present)), f.outputs.highestRate())
 	after, err := f.render()
 	if err != nil {
 		return fmt.Errorf("generate configuration: %w", err)
@@ -53,6 +51,32 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 	}
 	f.advise(log, present)
 	return nil
+}
+
+// traffic is what a collector has sent in the last minute.
+type traffic struct {
+	rows float64 // a second
+	used float64 // the share of the file's ceilings that they have used, or 0 if that is unknown
+}
+
+// rateFor returns twice the rate that t needs, or o.Rate if t needs at most two thirds of that. A full batch then
+// holds 2.5 s of t, so a link that carries t with a quarter to spare also carries that batch within the timeout.
+func (o outputs) rateFor(t traffic) int {
+	// The two outputs have different ceilings, so the share reveals how many rows are wide.
+	var wide float64
+	if perWide := 1/float64(o.WideRate()) - 1/float64(o.Rate); o.statesCeiling && perWide > 0 {
+		wide = min(max((t.used-t.rows/float64(o.Rate))/perWide, 0), t.rows)
+	}
+
+	const step = 100
+	needed := t.rows
+	if 3*wide > 2*float64(o.WideRate()) {
+		needed += (wideShare - 1) * wide
+	}
+	if 3*needed <= 2*float64(o.Rate) {
+		return o.Rate
+	}
+	return int(math.Ceil(2*needed/step)) * step
 }
 
 func readLimited(path string) ([]byte, error) {
@@ -80,45 +104,44 @@ func overwrite(path string, before []byte, after string) error {
 	return nil
 }
 
-// presentRate returns the rows a second of the busiest sender that logs in as o does. It returns an
+// presentTraffic returns the traffic of the busiest sender that logs in as o does. It returns an
 // error if the cluster could not serve the new outputs.
-func presentRate(ctx context.Context, c *client.Client, o outputs) (int, error) {
+func presentTraffic(ctx context.Context, c *client.Client, o outputs) (busiest traffic, _ error) {
 	users, err := c.Query(ctx, "SHOW USERS") // also selects a host that responds
 	if err != nil {
-		return 0, fmt.Errorf("list accounts: %w", err)
+		return busiest, fmt.Errorf("list accounts: %w", err)
 	}
 	if len(rowsOf(users, o.Account)) == 0 {
-		return 0, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
+		return busiest, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
 	}
 
 	// An older host would make the new output drop its batch when a login is refused.
 	status, err := c.Status(ctx, c.EndPoint())
 	if err != nil {
-		return 0, fmt.Errorf("list hosts: %w", err)
+		return busiest, fmt.Errorf("list hosts: %w", err)
 	}
 	if status.Level < int(level.Seventh) {
-		return 0, fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
+		return busiest, fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
 			status.Level, level.Seventh)
 	}
 
 	senders, err := c.Query(ctx, "SHOW SENDERS")
 	if err != nil {
-		return 0, fmt.Errorf("list senders: %w", err)
+		return busiest, fmt.Errorf("list senders: %w", err)
 	}
-	var busiest float64
 	for _, sender := range rowsOf(senders, o.Account) {
-		rate, err := strconv.ParseFloat(sender["rows_per_second"], 64)
-		if err != nil {
-			return 0, fmt.Errorf("list senders: %w", err)
+		rows, _ := strconv.ParseFloat(sender["rows_per_second"], 64)
+		percent, _ := strconv.ParseFloat(sender["ceiling_percent"], 64) // zero for NULL
+		if rows > busiest.rows {
+			busiest = traffic{rows, percent / 100}
 		}
-		busiest = max(busiest, rate)
 	}
-	return int(busiest), nil
+	return busiest, nil
 }
 
-func (f telegrafFile) advise(log io.Writer, present int) {
-	fmt.Fprintf(log, "It keeps up with %d metrics a second while a host is dead. Collector %s sends %d now.\n",
-		f.outputs.Rate, f.outputs.Account, present)
+func (f telegrafFile) advise(log io.Writer, present traffic) {
+	fmt.Fprintf(log, "While a host is dead, it keeps up with %d metrics a second, or %d with over 15 fields. Collector %s sends %.0f now.\n",
+		f.outputs.Rate, f.outputs.WideRate(), f.outputs.Account, present.rows)
 	if f.readsMQTT() {
 		fmt.Fprintln(log, f.outputs.brokerAdvice())
 	}

@@ -2,6 +2,7 @@ package collector
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -104,6 +105,7 @@ type outputSettings struct {
 	Database      string            `toml:"database"`
 	Timeout       string            `toml:"timeout"`
 	FlushInterval string            `toml:"flush_interval"`
+	BatchSize     int               `toml:"metric_batch_size"`
 	BufferLimit   int               `toml:"metric_buffer_limit"`
 	Headers       map[string]string `toml:"http_headers"`
 	Metricpass    string            `toml:"metricpass"`
@@ -228,10 +230,15 @@ func (s outputSettings) outputs() (o outputs, err error) {
 
 	o.OtherHeaders = maps.Clone(s.Headers)
 	delete(o.OtherHeaders, "Prefer")
+
+	// A file without a ceiling keeps the size of its batch, because its link may not carry a larger one.
+	const telegrafBatch = 1000
+	rate := o.rateOfBatch(min(cmp.Or(s.BatchSize, telegrafBatch), 1e6))
 	if match := ceiling.FindStringSubmatch(s.Headers["Prefer"]); match != nil {
-		rate, _ := strconv.Atoi(match[1]) // the largest int if it overflows
-		o.Rate = min(max(rate, minRate), maxRate)
+		rate, _ = strconv.Atoi(match[1]) // the largest int if it overflows
+		o.statesCeiling = true
 	}
+	o.Rate = min(max(rate, minRate), maxRate)
 	if s.BufferLimit > o.Buffer() {
 		o.MinBuffer = s.BufferLimit
 	}

@@ -56,6 +56,7 @@ func TestRenewedFileEqualsNewFile(t *testing.T) {
 	} {
 		old := released(t, program)
 		cfg.Program, cfg.Database, cfg.Password, cfg.Path = program, "plant", "PASSWORD", telegrafPath
+		cfg.Rate = 800 // it has the batch of the released file
 		cfg.ClientID = regexp.MustCompile(`tnode[0-9a-f]{8}`).FindString(old)
 		want, err := cfg.render()
 		if err != nil {
@@ -108,7 +109,8 @@ func TestRenewalKeepsEdits(t *testing.T) {
 		{edit("namedrop = [", "namedrop = ['disk*', "), `namedrop = ["tnode_buffer", "disk*"`, 2},
 		{edit("PASSWORD", `${SECRET}:\"`), `${SECRET}:\""`, 3},
 		{edit(`lenient"`, `lenient", X-Site = "a"`), `"X-Site" = "a"`, 2},
-		{edit(`"2s"`, `"6s"`), "metric_batch_size = 15000", 1},
+		{edit(`"2s"`, `"6s"`), `timeout = "6s"`, 3},
+		{old + "  metric_batch_size = 500\n", "metric_batch_size = 500\n", 1},
 		{edit("100000", "900000"), "metric_buffer_limit = 900000", 2},
 	} {
 		if got, err := renewed(t, c.text); err != nil || strings.Count(got, c.want) != c.times {
@@ -140,6 +142,30 @@ func TestRenewalRefusesWhatItWouldLose(t *testing.T) {
 	} {
 		if _, err := parseTelegrafFile(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q for\n%s", err, want, text)
+		}
+	}
+}
+
+func TestRateForPresentTraffic(t *testing.T) {
+	for _, c := range []struct {
+		rate          int
+		statesCeiling bool
+		present       traffic
+		want          int
+	}{
+		{800, false, traffic{}, 800},
+		{800, false, traffic{400, 400.0 / 300}, 800},
+		{800, false, traffic{600, 2}, 1200},
+		{1200, true, traffic{650, 0.54}, 1200},
+		{1200, true, traffic{600, 1.8}, 14_400}, // all are wide
+		{14_400, true, traffic{620, 0.52}, 14_400},
+		{800, true, traffic{200, 0.6}, 800}, // the wide output has room
+		{4000, true, traffic{5000, 1.25}, 10_000},
+	} {
+		o := newOutputs("", "", "", nil)
+		o.Rate, o.statesCeiling = c.rate, c.statesCeiling
+		if got := o.rateFor(c.present); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (s *sealedSite) checkRestore(code int, text, results string, args ...string
 	as := fmt.Sprint("copy", s.copies)
 	expectExit(s.T, code, text, append([]string{"restore", "-h", s.host.HTTP, "--as", as}, args...))
 	checkData(s.T, s.client, "SELECT result FROM "+as+".batches", results)
-	programs.Query(s.T, s.client, "DROP DATABASE "+as)
+	programs.Query(s.T, s.client, "DROP DATABASE "+as+" PURGE")
 }
 
 // forged returns parts in which the first occurrence of old in a table is replaced. All checksums are correct.
