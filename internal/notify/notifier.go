@@ -135,20 +135,26 @@ func (n *Notifier) HasSent(a alarm.Alarm) (some, all bool) {
 	return some, all
 }
 
-// Notified returns the alarms that all targets have been notified of, for the next leader. It returns
+// Notified returns the alarms that all their targets have been notified of, for the next leader. It returns
 // nil if this machine has no such record.
 func (n *Notifier) Notified() (common []alarm.Notified) {
+	lists := map[Target][]alarm.Notified{}
 	for _, c := range n.roster().couriers {
 		notified := c.notified.Load()
 		if notified == nil {
 			continue
 		}
-		if common == nil {
+		lists[c.target] = *notified
+
+		// The list of a target for values lacks most codes, so it is the last choice.
+		if common == nil || c.target.GetsAlerts() {
 			common = slices.Clone(*notified)
-			continue
 		}
+	}
+
+	for target, notified := range lists {
 		common = slices.DeleteFunc(common, func(a alarm.Notified) bool {
-			return !slices.ContainsFunc(*notified, a.IsSame)
+			return target.getsAlarm(a.Code) && !slices.ContainsFunc(notified, a.IsSame)
 		})
 	}
 	return common

@@ -40,6 +40,8 @@ type notifierPair struct {
 	master    id.Host
 	alarms    []alarm.Alarm
 	notifiers [3]*Notifier // by dnode
+
+	only map[alertCommand]Topic // set before start
 }
 
 func (p *notifierPair) set(master id.Host, codes ...alarm.Code) {
@@ -55,7 +57,7 @@ func (p *notifierPair) set(master id.Host, codes ...alarm.Code) {
 func (p *notifierPair) start(t *testing.T, self id.Host, dir string, commands ...alertCommand) (stop func()) {
 	var targets []Target
 	for _, c := range commands {
-		targets = append(targets, Target{Command: string(c)})
+		targets = append(targets, Target{Command: string(c), Only: p.only[c]})
 	}
 	n := &Notifier{
 		Dir: dir, Log: slog.New(slog.DiscardHandler), Alarms: p.active,
@@ -139,6 +141,33 @@ func TestNotifierLeaderChange(t *testing.T) {
 				t.Errorf("master %d, alarms %v: got\n%s\nwant %q", step.master, step.codes, news, step.want)
 			}
 			want = got
+		}
+	})
+}
+
+// A target for values gets one alarm of the cluster. A change of the leader repeats no alert at any target.
+func TestValueTargetGetsFailingValueAlarm(t *testing.T) {
+	const script = `echo "$ALERT_STATE $ALERT_CODE" >>"$out"`
+	shift, atShift := writeAlertScript(t, script)
+	admin, atAdmin := writeAlertScript(t, script)
+	synctest.Test(t, func(t *testing.T) {
+		p := &notifierPair{only: map[alertCommand]Topic{shift: ValueAlerts}}
+		p.start(t, 1, t.TempDir(), shift, admin)
+		p.start(t, 2, t.TempDir(), shift, admin)
+		for _, leader := range []id.Host{1, 2} {
+			p.set(leader, alarm.DefaultPassword, alarm.ValueAlarmFailing)
+			time.Sleep(time.Minute)
+		}
+		p.set(1, alarm.DefaultPassword)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+
+		const want = "raised VALUE_ALARM_FAILING\ncleared VALUE_ALARM_FAILING"
+		if got := atShift(); got != want {
+			t.Errorf("the target for values got\n%s", got)
+		}
+		if got := atAdmin(); got != "raised DEFAULT_PASSWORD\n"+want {
+			t.Errorf("the other target got\n%s", got)
 		}
 	})
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
 // networkTimeout limits one exchange with a mail server or a web server.
@@ -79,6 +81,12 @@ func (t Target) parsed() *url.URL {
 
 // GetsAlerts reports whether t receives the cluster's alerts, which a heartbeat URL does not.
 func (t Target) GetsAlerts() bool { return !t.Heartbeat && t.Only != ValueAlerts }
+
+// getsAlarm reports whether t receives the alerts about an alarm of the cluster. The reader of a target for values relies on
+// the alarms on values, and so must learn that one of them fails.
+func (t Target) getsAlarm(code alarm.Code) bool {
+	return t.GetsAlerts() || t.GetsValueAlerts() && code == alarm.ValueAlarmFailing
+}
 
 // GetsValueAlerts reports whether t receives the alerts of alarms on values.
 func (t Target) GetsValueAlerts() bool { return !t.Heartbeat && t.Only != ClusterAlerts }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A site has the database plant, and a webhook that keeps the alerts on values.
+// A site has the database plant, and a webhook that keeps the alerts on values, without the warnings.
 type site struct {
 	*testhost.Cluster
 	began time.Time
@@ -47,8 +48,8 @@ func startSite(t *testing.T, hosts int, config ...string) *site {
 	s.Exec(fmt.Sprint("CREATE DATABASE plant VGROUPS 2 REPLICA ", hosts))
 
 	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var alert struct{ Text string }
-		if json.NewDecoder(r.Body).Decode(&alert) == nil {
+		var alert struct{ Text, Code string }
+		if json.NewDecoder(r.Body).Decode(&alert) == nil && alert.Code != string(alarm.ValueAlarmFailing) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			if s.status != nil && s.status(alert.Text) != http.StatusOK {
