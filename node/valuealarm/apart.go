@@ -24,7 +24,7 @@ func (p *pass) hasFieldsApart(u *rule) bool {
 					present[name] = true
 				}
 			}
-			canHold = canHold || !neverHolds(u.condition, missing)
+			canHold = canHold || !isNever(true, u.condition, missing)
 		})
 
 	// A field that no series has sent yet may still arrive in the right one.
@@ -34,20 +34,33 @@ func (p *pass) hasFieldsApart(u *rule) bool {
 			unsent = append(unsent, name)
 		}
 	}
-	return !canHold && !neverHolds(u.condition, unsent)
+	return !canHold && !isNever(true, u.condition, unsent)
 }
 
-// neverHolds reports whether a condition is sure not to hold while some fields are NULL, whatever the others are.
-func neverHolds(condition sql.Expr, missing []string) bool {
-	x, ok := condition.(*sql.Binary)
-	switch {
-	case ok && x.Op == sql.OpAnd:
-		return neverHolds(x.X, missing) || neverHolds(x.Y, missing)
-	case ok && x.Op == sql.OpOr:
-		return neverHolds(x.X, missing) && neverHolds(x.Y, missing)
-	}
-	if test, ok := condition.(*sql.IsNull); ok && test.Not {
-		condition = test.X
+// isNever reports whether a condition is sure to differ from result while some fields are NULL, whatever the others are.
+func isNever(result bool, condition sql.Expr, missing []string) bool {
+	switch x := condition.(type) {
+	case *sql.Unary:
+		if x.Op == sql.OpNot {
+			return isNever(!result, x.X, missing)
+		}
+	case *sql.Binary:
+		if x.Op == sql.OpAnd || x.Op == sql.OpOr {
+			left, right := isNever(result, x.X, missing), isNever(result, x.Y, missing)
+			needsBothSides := (x.Op == sql.OpAnd) == result // a true AND, or a false OR
+			if needsBothSides {
+				return left || right
+			}
+			return left && right
+		}
+	case *sql.IsNull:
+		needsValue := x.Not == result
+		return needsValue && isAlwaysNull(x.X, missing)
+	case *sql.Between:
+		needsBothBounds := x.Not != result
+		if needsBothBounds && (isAlwaysNull(x.Low, missing) || isAlwaysNull(x.High, missing)) {
+			return true
+		}
 	}
 	return isAlwaysNull(condition, missing)
 }
@@ -68,8 +81,7 @@ func isAlwaysNull(e sql.Expr, missing []string) (isNull bool) {
 		case *sql.Unary:
 			return true
 		case *sql.Between:
-			hasNullBound := !x.Not && (isAlwaysNull(x.Low, missing) || isAlwaysNull(x.High, missing))
-			isNull = isNull || hasNullBound || isAlwaysNull(x.X, missing)
+			isNull = isNull || isAlwaysNull(x.X, missing)
 		case *sql.In:
 			isNull = isNull || isAlwaysNull(x.X, missing)
 		}
