@@ -3,16 +3,23 @@ package valuealarm
 import (
 	"context"
 	"maps"
+	"math"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 )
 
 // This file looks for trips in overdue rows: those that have arrived more than maxAge late. It writes no event, because
-// the history of that time is final (A1). A trip that the history lacks is a blind spot.
+// the history of that time is final (A1). A trip that the history lacks is a blind spot, even if its timestamps are older
+// than the alarm: the clock of its sender may have been reset.
 
-// A pass examines no further overdue rows after it has spent overdueBudget on them.
-const overdueBudget = time.Second
+const (
+	// A pass examines no further overdue rows after it has spent overdueBudget on them.
+	overdueBudget = time.Second
+	// Overdue rows up to maxOverdueGap apart are examined together. A longer gap is skipped, because it may hold years of
+	// rows that were stored before the alarm.
+	maxOverdueGap = time.Hour
+)
 
 // A missedKey identifies an alarm and a series.
 type missedKey struct{ alarm, child string }
@@ -23,40 +30,58 @@ func (u *rule) warnsSince() instant { return max(u.watchedSince, storedAt(u.alar
 // addOverdue adds the rows in the notes of a series to watcher.overdue, without those that concern no rule.
 func (p *pass) addOverdue(t apply.LateTable) {
 	precision := p.reader.table.precision
-	oldest, firstWatched := never, never
+	firstWatched := never
 	for _, u := range p.rules {
-		oldest, firstWatched = min(oldest, u.timing.appliesFrom), min(firstWatched, u.warnsSince())
+		firstWatched = min(firstWatched, u.warnsSince())
 	}
 
 	for _, a := range t.Arrivals {
-		from, to := max(a.Span.From, oldest.in(precision)), min(a.Span.To-1, p.now.add(-maxAge).in(precision))
+		from, to := max(a.Span.From, 1), min(a.Span.To-1, p.now.add(-maxAge).in(precision)) // an instant is positive
 		if from > to || instant(a.At) <= firstWatched {
 			continue
 		}
 
 		rows := period{instantIn(precision, from), instantIn(precision, to)}
-		if earlier, exists := p.watcher.overdue[t.Name]; exists {
-			rows = period{min(rows.from, earlier.rows.from), max(rows.to, earlier.rows.to)}
-		}
-		p.watcher.overdue[t.Name] = arrival{instant(a.At), rows}
+		p.watcher.overdue[t.Name] = addArrival(p.watcher.overdue[t.Name], arrival{instant(a.At), rows})
 	}
+}
+
+// addArrival adds a to list. It extends the closest element instead if that is within maxOverdueGap, or if list is full.
+func addArrival(list []arrival, a arrival) []arrival {
+	var closest *arrival
+	smallestGap := time.Duration(math.MaxInt64)
+	for i, other := range list {
+		if gap := max(a.rows.from.sub(other.rows.to), other.rows.from.sub(a.rows.to)); gap < smallestGap {
+			closest, smallestGap = &list[i], gap
+		}
+	}
+	if smallestGap > maxOverdueGap && len(list) < maxDebtArrivals {
+		return append(list, a)
+	}
+
+	*closest = arrival{a.storedAt, period{min(a.rows.from, closest.rows.from), max(a.rows.to, closest.rows.to)}}
+	return list
 }
 
 // examineOverdue works off watcher.overdue until its time is up. After an error, the next pass tries again.
 func (p *pass) examineOverdue(ctx context.Context) error {
 	deadline := time.Now().Add(overdueBudget)
 	for child, rest := range p.watcher.overdue {
-		for rest.rows.from <= rest.rows.to {
+		for len(rest) > 0 {
 			if time.Now().After(deadline) {
 				return nil
 			}
 
-			part := rest
-			part.rows.to = min(rest.rows.to, rest.rows.from.add(maxReplaySpan))
+			part := rest[0]
+			part.rows.to = min(part.rows.to, part.rows.from.add(maxReplaySpan))
 			if err := p.findMissed(ctx, child, part); err != nil {
 				return err
 			}
-			rest.rows.from = part.rows.to + 1
+
+			rest[0].rows.from = part.rows.to + 1
+			if part.rows.to == rest[0].rows.to {
+				rest = rest[1:]
+			}
 			p.watcher.overdue[child] = rest
 		}
 		delete(p.watcher.overdue, child)
@@ -80,7 +105,7 @@ func (p *pass) findMissed(ctx context.Context, child string, a arrival) error {
 	tracks := map[string]*track{}
 	for name, u := range p.rules {
 		if !u.timing.silent && a.storedAt > u.warnsSince() {
-			rowsOnly := &timing{delay: u.timing.delay, appliesFrom: u.timing.appliesFrom}
+			rowsOnly := &timing{delay: u.timing.delay}
 			tracks[name] = &track{rule: u, machine: newMachine(rowsOnly, position{state: state{phase: normal}}, read.from-1)}
 		}
 	}
@@ -122,10 +147,12 @@ func (p *pass) findMissed(ctx context.Context, child string, a arrival) error {
 		t.machine.finish(read.to, read.to)
 		judgeEnded(t)
 
-		// A trip that lasts until the series' last row has raised the alarm as its present state.
+		// A trip that lasts until the series' last row has raised the alarm as its present state, unless that row is so old
+		// that the alarm ignores the series.
 		s := p.reader.series[child]
 		hasLaterRows := s != nil && s.lastRowAt > read.to
-		if t.machine.phase == raised && hasLaterRows {
+		isIgnored := s != nil && s.lastRowAt <= t.rule.endedBefore()
+		if t.machine.phase == raised && (hasLaterRows || isIgnored) {
 			judge(t, period{t.machine.since, read.to})
 		}
 	}

@@ -44,7 +44,7 @@ type watcher struct {
 	deliveries *deliveries
 	hurries    bool // the next pass should follow soon
 
-	overdue  map[string]arrival    // by child table, the overdue rows that no pass has examined yet
+	overdue  map[string][]arrival  // by child table, the overdue rows that no pass has examined yet
 	missed   map[missedKey]instant // when the overdue rows arrived that show a trip
 	warnings map[warningKey]warning
 
@@ -78,7 +78,7 @@ type watcher struct {
 func newWatcher(s *Service, alarms []meta.Alarm, hasNotes bool, d *deliveries) *watcher {
 	w := &watcher{
 		service: s, alarms: alarms, hasNotes: hasNotes, deliveries: d, buckets: map[string]*buckets{},
-		overdue: map[string]arrival{}, missed: map[missedKey]instant{}, warnings: map[warningKey]warning{},
+		overdue: map[string][]arrival{}, missed: map[missedKey]instant{}, warnings: map[warningKey]warning{},
 	}
 	for _, a := range alarms {
 		w.buckets[a.Name] = &buckets{}

@@ -142,24 +142,28 @@ func (a *applier) noteLate(t *catalog.Table, first, last int64, late block.Range
 	}
 }
 
-// noteLateBlock notes the late rows of a block. times holds their timestamps, or is nil. It omits large gaps, such as
-// that between a late row and the current ones.
+// noteLateBlock notes the late rows of a block. times holds their timestamps, or is nil.
 func (a *applier) noteLateBlock(t *catalog.Table, h *block.Header, times []int64) {
 	late := a.lateTimes()
 	if h.First >= late.To || h.Last < late.From {
 		return
 	}
+	a.eachRun(h, times, func(first, last int64) { a.noteLate(t, first, last, late) })
+}
 
+// eachRun divides a block at its large gaps, such as that between a late row and the current ones. It visits the first and
+// the last timestamp of each part. times holds the timestamps of the block, or is nil.
+func (a *applier) eachRun(h *block.Header, times []int64, visit func(first, last int64)) {
 	largeGap := max(uint64(h.Last-h.First)/maxArrivals, uint64(LateAfter/a.state.cfg.Precision.Unit()))
 	first, previous := h.First, h.First
 	for _, ts := range times {
 		if uint64(ts-previous) > largeGap {
-			a.noteLate(t, first, previous, late)
+			visit(first, previous)
 			first = ts
 		}
 		previous = ts
 	}
-	a.noteLate(t, first, h.Last, late)
+	visit(first, h.Last)
 }
 
 // overdueBefore returns the timestamp before which a row is overdue if it is written at a time.
@@ -172,6 +176,16 @@ func (a *applier) noteOverdue(t *catalog.Table, first, last, before int64) {
 	if first < before && !a.isImport {
 		a.state.overdue.add(t.ID, Arrival{At: a.arrivalTime(), Span: block.Range{From: first, To: min(last, before) + 1}})
 	}
+}
+
+// noteOverdueBlock notes the overdue rows of a block. A clock that is reset leaves a gap of years in it, which a reader
+// must not search: the trips there have not arrived with this block.
+func (a *applier) noteOverdueBlock(t *catalog.Table, h *block.Header) {
+	before := a.overdueBefore(a.version.HLCTime)
+	if h.First >= before || a.isImport {
+		return
+	}
+	a.eachRun(h, a.state.sizer.Timestamps(h, t.Schema()), func(first, last int64) { a.noteOverdue(t, first, last, before) })
 }
 
 // since returns the arrivals of a table after a time.

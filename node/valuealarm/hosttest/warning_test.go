@@ -49,7 +49,7 @@ func TestClockAheadSendsAlert(t *testing.T) {
 		}
 	}))
 	t.Cleanup(hook.Close)
-	targets := notify.EncodeTargets([]notify.Target{{URL: hook.URL}})
+	targets := notify.EncodeTargets([]notify.Target{{URL: hook.URL, Only: notify.ValueAlerts}})
 	vtest.Must(t, testhost.DialSocket(t, s.Hosts[0]).SetSetting(t.Context(), conf.AlertTargets, targets))
 
 	s.write(s.ago(-time.Hour, "tanks,tank=north level=99"))
@@ -110,7 +110,6 @@ func TestOverdueTripWarns(t *testing.T) {
 
 	s.Exec("DELETE FROM plant.tanks WHERE tank = 'stored'", "UNDELETE FROM plant.tanks")
 	s.write(s.overdueTrip("brief", time.Minute)...)
-	s.write(s.ago(50*time.Hour, "tanks,tank=earlier level=99"), s.ago(49*time.Hour, "tanks,tank=earlier level=10"))
 	s.write(s.ago(30*time.Hour, "tanks,tank=present level=99"))
 	s.expectWarnings()
 	s.expectActive("tank=present")
@@ -126,6 +125,26 @@ func TestOverdueTripWarns(t *testing.T) {
 	s.expectWarnings(warning)
 }
 
+// The time of a row's arrival decides whether it concerns an alarm, whatever its timestamp is.
+func TestTripFromBeforeTheAlarmWarns(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	s := startSite(t, 1)
+	s.write(slices.Concat(s.overdueTrip("block", time.Hour), s.overdueTrip("rows", time.Hour))...)
+	s.write("tanks,tank=reset level=10", "tanks,tank=backlog level=10")
+	s.Exec("CREATE ALARM full ON plant.tanks WHEN level > 90")
+
+	// Good rows arrive on both sides of the stored trips.
+	s.write(s.ago(7*year, "tanks,tank=block level=10"), s.ago(26*time.Hour, "tanks,tank=block level=10"), "tanks,tank=block level=10")
+	s.write(s.ago(7*year, "tanks,tank=rows level=10"))
+	s.write(s.ago(26*time.Hour, "tanks,tank=rows level=10"))
+	s.expectWarnings()
+
+	s.write(s.overdueTrip("backlog", time.Hour)...)
+	s.write(s.ago(7*year, "tanks,tank=reset level=99"), s.ago(7*year, "tanks,tank=new level=99"))
+	s.expectWarnings("alarm full (rows over a day late): 3 series (tank=backlog; tank=new; tank=reset)")
+	s.expectActive()
+}
+
 func TestFieldsInDifferentSeriesWarn(t *testing.T) {
 	s := startSite(t, 1)
 	s.write("pumps,area=a,topic=running running=true", "pumps,area=a,topic=flow flow=0", "pumps,area=b,topic=flow flow=0")
@@ -133,7 +152,11 @@ func TestFieldsInDifferentSeriesWarn(t *testing.T) {
 	s.create("either ON plant.pumps WHEN NOT running OR flow > 9")
 	s.create("tolerant ON plant.pumps WHEN running AND IFNULL(flow, 5) < 1")
 	s.create("unsent ON plant.pumps WHEN running AND flow < 1 AND area = 'b'")
-	s.expectWarnings("alarm dry (fields in different series): 3 series (area=a, topic=flow; area=a, topic=running; area=b, topic=flow)")
+	s.create("negated ON plant.pumps WHEN NOT (NOT running OR flow >= 1)")
+	s.create("nand ON plant.pumps WHEN NOT (running AND flow < 1)")
+	s.create("outside ON plant.pumps WHEN NOT (flow BETWEEN 1 AND running + 1)")
+	const apart = " (fields in different series): 3 series (area=a, topic=flow; area=a, topic=running; area=b, topic=flow)"
+	s.expectWarnings("alarm dry"+apart, "alarm negated"+apart)
 
 	// The other series then merely lack a field.
 	s.write("pumps,area=a running=true,flow=5")
