@@ -225,7 +225,10 @@ func (s clusterStatus) pipeNote(p meta.Pipe, row *client.Pipe, usersErr string) 
 	addIf(row.Note != "", row.Note)
 	addIf(paused != nil, "partly stopped: run "+startStatement(p, slices.Compact(paused)...))
 	addIf(missing != nil, "databases that do not exist in this cluster or have REPLICATE 0: "+strings.Join(missing, ", "))
-	addIf(usersErr != "" && row.Status != client.PipeInterrupted, "users are not copied: "+usersErr)
+	if usersErr != "" && !strings.Contains(usersErr, HeldPasswordText) {
+		usersErr = "users are not copied: " + usersErr
+	}
+	addIf(usersErr != "" && row.Status != client.PipeInterrupted, usersErr)
 	addIf(p.OwnOnly, "forwarding is off: rows from other clusters are not sent, and not counted in diff")
 	addIf(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
 	return strings.Join(notes, "; ")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -89,7 +90,10 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 		for database, x := range s.streamsOf(p) {
 			x.addFindings(now, p, database, add)
 		}
-		if why := s.mergedStats(p).Users; why != "" {
+		switch why := s.mergedStats(p).Users; {
+		case strings.Contains(why, HeldPasswordText):
+			add(alarm.PipeInterrupted, why, "set that account's password at the sink with ALTER USER")
+		case why != "":
 			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+why,
 				"if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
 		}
