@@ -65,3 +65,6 @@ func FailureOf(err error) *Failure {
 	}
 	return f
 }
+
+// HeldBackText is part of the note of a stream whose database the sink holds back. tnode pipe check looks for it.
+const HeldBackText = "is newer than the pipe, and the sink has its own database of that name"

@@ -152,6 +152,11 @@ func (p clusterPair) compare(ctx context.Context, done []remedy) ([]finding, err
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)
+		streams, err := readStreams(ctx, p.pipes, nil)
+		if err != nil {
+			return nil, err
+		}
+		c.findApart(streams)
 		c.compareSettings()
 		c.compareUsers()
 	}
@@ -178,6 +183,11 @@ func (p clusterPair) compareDatabase(ctx context.Context, c *comparison, db stri
 	var t streamSamples
 	if t.before, err = readStreams(ctx, p.pipes, []string{db}); err != nil {
 		return err
+	}
+	if i := slices.IndexFunc(t.before, databaseStreams.isHeldBack); i >= 0 {
+		// Any remedy would change the sink's own database.
+		c.add(Differs, "database "+db, remedy{}, "%s", t.before[i].describe())
+		return nil
 	}
 	for _, f := range t.before {
 		t.pipes[slices.Index(p.sides[:], f.source)] = f.name

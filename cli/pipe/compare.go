@@ -59,6 +59,14 @@ type comparison struct {
 	typeConflict bool     // a column or tag has different types on the two sides, which would stop a resync
 	done         []remedy // remedies that --fix ran before this comparison
 	findings     []finding
+
+	apart map[string]apartness // by database; see findApart
+}
+
+// apartness says why the two sides may have unrelated databases of one name.
+type apartness struct {
+	verdict Verdict // of a grant that one side lacks
+	cause   string
 }
 
 func (c *comparison) add(v Verdict, subject string, r remedy, format string, args ...any) {
@@ -101,6 +109,24 @@ func (c *comparison) compareSettings() {
 	}
 }
 
+// findApart notes the databases that no pipe is known to join. A GRANT on one could open the other side's own tables.
+// A pipe that is not running may have yet to learn that its sink holds the database back.
+func (c *comparison) findApart(streams []databaseStreams) {
+	c.apart = map[string]apartness{}
+	for _, db := range keysOf(c.sides[0].databases, c.sides[1].databases) {
+		own := slices.DeleteFunc(slices.Clone(streams), func(f databaseStreams) bool { return f.database != db })
+		excludedAt := slices.IndexFunc(c.sides[:], func(inv inventory) bool { return inv.excluded[db] })
+		switch {
+		case excludedAt >= 0:
+			c.apart[db] = apartness{Note, db + " has REPLICATE 0 at " + c.sides[excludedAt].host}
+		case len(own) == 0 && c.hasPipe:
+			c.apart[db] = apartness{Note, "no pipe between these clusters replicates " + db}
+		case len(own) > 0 && !slices.ContainsFunc(own, databaseStreams.delivers):
+			c.apart[db] = apartness{c.clientVisible(), own[0].describe()}
+		}
+	}
+}
+
 // compareUsers adds a finding for each account or grant that differs or that one side lacks.
 func (c *comparison) compareUsers() {
 	c.sides[0].omitAdministrators(c.sides[1])
@@ -124,7 +150,12 @@ func (c *comparison) compareUsers() {
 	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right(), h.right())) }
 	for side, inv := range c.sides {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
-			if !inv.hasGrant(g) {
+			apart, isApart := c.apart[g.on.Database]
+			switch {
+			case inv.hasGrant(g):
+			case isApart:
+				c.add(apart.verdict, "user "+g.user, remedy{}, "has other privileges on %s at %s: %s", g.on.Database, inv.host, apart.cause)
+			default:
 				c.add(c.clientVisible(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
 					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, "+
 						"unless it was revoked there or removed by a DROP, or each cluster has created the account itself",

@@ -21,6 +21,7 @@ type inventory struct {
 	trash     map[string]bool   // dropped databases that UNDROP can restore
 	notOwned  map[string]bool   // databases whose schema owner is another cluster
 	shipped   map[string]bool   // databases that an outgoing pipe ships
+	excluded  map[string]bool   // databases with REPLICATE 0
 	users     map[string]string // options by user, in ALTER USER syntax
 	grants    map[grant]bool
 	settings  map[string]string // SHOW VARIABLES, without hostSpecificSettings
@@ -84,7 +85,7 @@ func (r *reader) queryRows(ctx context.Context, statement string) (rows []record
 func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 	r, inv := reader{cluster: c}, inventory{
 		host: c.name, databases: map[string]database{}, trash: map[string]bool{}, notOwned: map[string]bool{}, shipped: map[string]bool{},
-		users: map[string]string{}, grants: map[grant]bool{}, settings: map[string]string{},
+		excluded: map[string]bool{}, users: map[string]string{}, grants: map[grant]bool{}, settings: map[string]string{},
 	}
 
 	for _, db := range r.queryRows(ctx, "SHOW DROPPED DATABASES") { // fails for an account that would see only part of the inventory
@@ -97,6 +98,7 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 	}
 	for _, db := range r.queryRows(ctx, "SHOW REPLICATION DATABASES") {
 		inv.notOwned[db["db_name"]], inv.shipped[db["db_name"]] = db["schema_owner"] != "local", db["enabled"] == "1"
+		inv.excluded[db["db_name"]] = db["replicate"] == "0"
 	}
 
 	for _, u := range r.queryRows(ctx, "SHOW USERS") {

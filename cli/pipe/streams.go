@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/replication"
 )
 
 // This file shows how far pipes have replicated. It implements tnode pipe status (Status) and
@@ -77,6 +79,16 @@ func (f databaseStreams) worst() record {
 			a.count("diff")-b.count("diff"),
 		)
 	})
+}
+
+// delivers reports whether a stream is shipping its log, which proves that the sink has accepted the database.
+func (f databaseStreams) delivers() bool {
+	return slices.ContainsFunc(f.streams, func(r record) bool { return r["status"] == running || r["status"] == discarding })
+}
+
+// isHeldBack reports whether the sink refuses the database because it has its own of that name.
+func (f databaseStreams) isHeldBack() bool {
+	return strings.Contains(f.worst()["note"], replication.HeldBackText)
 }
 
 func (f databaseStreams) sum(column string) (n int) {

@@ -3,6 +3,7 @@ package hosttest
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -51,6 +52,7 @@ func TestRemovedAccessEndsAtTheSink(t *testing.T) {
 	a.Run(t, "STOP PIPE p", "DROP USER anna", "REVOKE ALL ON plant.* FROM ben", "ALTER USER carl PASS '"+newPassword+"'",
 		"ALTER USER dora ENABLE 0", "ALTER USER eve PASS '"+newPassword+"'", "DROP USER own", "START PIPE p")
 	a.AwaitRows(t, "SHOW PIPES", "note=.*eve has a new password at the source.*ALTER USER eve PASS.*")
+	a.Show(t, "SHOW PIPES").Want(t, 0, "note=.*users are not copied.*")
 	for _, name := range []string{"anna", "ben", "carl", "dora"} {
 		if reads(name, oldPassword) {
 			t.Errorf("the old credentials of %s still read the sink", name)
@@ -108,6 +110,26 @@ func TestPipeTakesNoDatabaseOfTheSink(t *testing.T) {
 		t.Error("the source's account reads the sink's payroll")
 	}
 
+	step(t, "the check advises nothing that would open the sink's database", func(t *testing.T) {
+		check := func(cause string) {
+			t.Helper()
+			var out strings.Builder
+			checker := tool(t, a, b, oneWay)
+			checker.Out = &out
+			_, err := checker.Check(t.Context(), nil, nil, true)
+			must(t, err)
+			if regexp.MustCompile(`(GRANT|REVOKE|ALTER TABLE) .*ledger`).MatchString(out.String()) ||
+				!regexp.MustCompile(`user dev: .*ledger.*`+cause).MatchString(out.String()) {
+				t.Errorf("want no statement on ledger, and the cause %q:\n%s", cause, &out)
+			}
+		}
+		createWithRow(t, b, "ledger", 1)
+		asDev("CREATE DATABASE ledger VGROUPS 1", "CREATE TABLE ledger.t (ts TIMESTAMP, v BOOL)")
+		awaitHeld("ledger")
+		check("has its own database")
+		a.Run(t, "ALTER DATABASE ledger REPLICATE 0")
+		check("REPLICATE 0")
+	})
 	step(t, "the operator merges one database", func(t *testing.T) {
 		a.Run(t, "CREATE TABLE stock.more (ts TIMESTAMP, v INT)", "INSERT INTO stock.more VALUES (NOW, 8)")
 		must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "p", Databases: []string{"stock"}}))
