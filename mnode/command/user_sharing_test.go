@@ -29,7 +29,7 @@ func (c *pipeFixture) sendUsers(sink *pipeFixture, account meta.User) (anyHeld b
 		sink.mustApply(drops)
 	}
 	for _, u := range offer.Users {
-		plan, changes, held := meta.Importer{View: sink.View, Account: account, Lapsed: offer.Lapsed}.Plan(u)
+		plan, changes, held := meta.Importer{View: sink.View, Account: account, Lapsed: offer.Lapsed, Excluded: offer.Excluded}.Plan(u)
 		if cmd := ImportOf(sink.View, plan); changes {
 			if !sink.Level.Has(RequiredLevel(cmd)) {
 				c.t.Fatalf("%+v is not of level %d", cmd, sink.Level)
@@ -116,6 +116,17 @@ func TestWhatAPipeChangesInAnAccount(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestRevokeAfterReplicate0ReachesOnlyTheCopy(t *testing.T) {
+	for feeder, want := range map[id.Cluster]string{1: "A ", 3: "A a.*:r"} {
+		source, sink := sharedAccount(t, level.Newest)
+		sink.mustApply(AddSources{Database: "a", Clusters: []id.Cluster{feeder}})
+		source.mustApply(SetReplicate{Database: "a"}, RevokeRights{"u", readA}, GrantRights{"u", meta.Grant{Database: "a", Write: true}})
+		if source.sendUsers(sink, asRoot); sink.accessText() != want {
+			t.Errorf("cluster %d has fed the database: got %q, want %q", feeder, sink.accessText(), want)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -25,24 +26,41 @@ type UserOffer struct {
 	Dropped []DroppedUser `json:",omitempty"`
 	// Lapsed lists the grants that have ended with a database of the source. The sink keeps its copies
 	// of them, and must not mistake them for its own.
-	Lapsed []GrantTombstone `json:",omitempty"`
+	Lapsed   []GrantTombstone `json:",omitempty"`
+	Excluded Exclusions       `json:",omitzero"`
+}
+
+// Exclusions lists the databases with REPLICATE 0 on which an offer has REVOKEs. The source does not know whether
+// the pipe has ever carried them, so the sink applies those REVOKEs only to a database that Source has fed.
+type Exclusions struct {
+	Source    id.Cluster
+	Databases []string
 }
 
 // UserOffer returns the offer of a pipe. It has the grants and REVOKEs on all databases (*.*), and on those that the
-// pipe replicates and its sink has accepted. Of an administrator it has only the removals, and the version
-// of the password: the sink may have an ordinary copy from before the appointment.
+// pipe replicates and its sink has accepted. REPLICATE 0 withholds only the grants. Of an administrator it has only the
+// removals, and the version of the password: the sink may have an ordinary copy from before the appointment.
 func (v *View) UserOffer(p Pipe) UserOffer {
 	carries := func(database string) bool {
 		db, _ := v.Database(database)
-		return database == "" || p.Selects(database) && !db.NoReplicate && !db.IsNewTo(p)
+		return database == "" || p.Selects(database) && !db.IsNewTo(p)
+	}
+	excludes := func(database string) bool {
+		db, _ := v.Database(database)
+		return db.NoReplicate
 	}
 
 	offer := UserOffer{Dropped: v.DroppedUsers}
 	for _, u := range v.Users {
-		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), func(g Grant) bool { return !carries(g.Database) })
+		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), func(g Grant) bool { return !carries(g.Database) || excludes(g.Database) })
 		u.Sharing.Removals = slices.DeleteFunc(slices.Clone(u.Sharing.Removals), func(r AccountRemoval) bool {
 			return !carries(r.Revoked.Database)
 		})
+		for _, r := range u.Sharing.Removals {
+			if name := r.Revoked.Database; excludes(name) && !slices.Contains(offer.Excluded.Databases, name) {
+				offer.Excluded = Exclusions{v.Cluster.ID, append(offer.Excluded.Databases, name)}
+			}
+		}
 		if u.Super {
 			u = User{Name: u.Name, Super: true, Enabled: u.Enabled, Created: u.Created, Sharing: u.Sharing}
 		}
@@ -102,9 +120,10 @@ func (g Grant) After(revoked Grant, global bool) Grant {
 
 // An Importer plans the changes for the offers of a pipe.
 type Importer struct {
-	View    *View
-	Account User             // the account of the pipe at this cluster
-	Lapsed  []GrantTombstone // of the offer
+	View     *View
+	Account  User             // the account of the pipe at this cluster
+	Lapsed   []GrantTombstone // of the offer
+	Excluded Exclusions       // of the offer
 }
 
 // Plan returns the change for an offered account. changes is false if there is none. held reports that the source has a
@@ -163,6 +182,9 @@ func (im Importer) admits(database string) bool {
 // own database of that name.
 func (im Importer) isShared(database string) bool {
 	db, exists := im.View.Database(database)
+	if slices.Contains(im.Excluded.Databases, database) {
+		return im.admits(database) && slices.Contains(db.Sources, im.Excluded.Source)
+	}
 	return im.admits(database) && (!exists || len(db.Sources) > 0 || len(im.View.PipesOf(database)) > 0)
 }
 

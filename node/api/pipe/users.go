@@ -17,7 +17,7 @@ import (
 
 // This file serves the request with which a source offers its accounts. meta.Importer decides what changes.
 
-const heldPasswordAdvice = "user %s has a new password at the source, but the old one still works at the sink, " +
+const heldPasswordAdvice = "user %s " + pipes.HeldPasswordText + ", " +
 	"where a pipe may not set it. Run at the sink: ALTER USER %[1]s PASS '...'. See tnode help reference/pipes#copied-accounts"
 
 // importUsers merges the accounts of a source into those of this cluster, and returns how many have changed.
@@ -55,7 +55,7 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 
 		view := h.host.View()
 		account, _ := view.User(s.User)
-		plan, changes, held := meta.Importer{View: view, Account: account, Lapsed: offer.Lapsed}.Plan(offered)
+		plan, changes, held := meta.Importer{View: view, Account: account, Lapsed: offer.Lapsed, Excluded: offer.Excluded}.Plan(offered)
 		if held && notice == nil {
 			notice = fmt.Errorf(heldPasswordAdvice, sql.TableName{Name: offered.Name})
 		}

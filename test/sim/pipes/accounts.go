@@ -182,7 +182,7 @@ func (r *accountRun) deliver(o offerInTransit) (changed bool) {
 	}
 	for _, offered := range offer.Users {
 		check(offered.CheckOffered())
-		importer := meta.Importer{View: sink.view, Account: meta.User{Super: true}, Lapsed: offer.Lapsed}
+		importer := meta.Importer{View: sink.view, Account: meta.User{Super: true}, Lapsed: offer.Lapsed, Excluded: offer.Excluded}
 		if plan, changes, _ := importer.Plan(offered); changes {
 			check(r.apply(sink, command.ImportOf(sink.view, plan)))
 		}
