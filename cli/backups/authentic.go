@@ -58,7 +58,8 @@ func (t *Tool) authenticate(in *source) error {
 		return nil
 	}
 	in.checksRows = true
-	t.printf("The recovery key authenticates this backup as that of %s.", state.Taken.Local().Format(time.DateTime))
+	t.printf("The recovery key authenticates the seal of %s. The files are checked against it as they are read.",
+		state.Taken.Local().Format(time.DateTime))
 	if in.stream != nil {
 		in.skipChangedVgroups(streamSums)
 	}

@@ -188,6 +188,25 @@ func TestSharedFilesAreVerifiedInRotation(t *testing.T) {
 	}
 }
 
+func TestSealedBackupTrustsFilesOnlyBeyondItsBudget(t *testing.T) {
+	t.Parallel()
+	h := newFakeHost(t)
+	dir, _ := saveDays(t, h, smallDays(4)[1:], "") // three files, whose turn has not come
+	for used, want := range map[uint64]int{0: 0, verifyBudgetBytes - 1: 2, verifyBudgetBytes: 3} {
+		tool, path := h.tool(t), at(t, dir)
+		base, err := tool.openBase(t.Context(), path, []location{path}, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		base.sums, tool.verifiedBytes = &backup.Sums{}, used
+		x, err := tool.intactDays(t.Context(), path, base, 1)
+		maps.DeleteFunc(x.days, func(_ backup.Day, d storedDay) bool { return !d.trusted })
+		if err != nil || len(x.days) != want {
+			t.Errorf("after %d bytes: got %v and %d trusted days, want %d", used, err, len(x.days), want)
+		}
+	}
+}
+
 func TestDamageThatWasFoundIsReplaced(t *testing.T) {
 	t.Parallel()
 	h, days := newFakeHost(t), smallDays(minFileDays)

@@ -95,7 +95,11 @@ func (g *groupReader) readAll(vgroup backup.PartSummary) error {
 		var withoutFile, inFile []backup.Day
 		withoutFile, inFile, remaining = cutDays(remaining, name)
 		g.recordLostDays(withoutFile, nil, cause)
-		if !slices.ContainsFunc(inFile, g.selection.includesDay) || isShared(name, g.dir, base) {
+		if !slices.ContainsFunc(inFile, g.selection.includesDay) {
+			continue
+		}
+		if isShared(name, g.dir, base) {
+			g.skippedShared = true
 			continue
 		}
 		if err := g.visitFile(name, inFile, g.visit); err != nil {

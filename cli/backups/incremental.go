@@ -107,6 +107,10 @@ type storedDay struct {
 // verifyGenerations is the number of consecutive backups that together verify all the files that they share.
 const verifyGenerations = 30
 
+// verifyBudgetBytes is how much a sealed backup reads before it trusts any file. A writer can set the modification
+// times, so only reading reveals a change. The budget keeps a large site from reading its whole share every night.
+const verifyBudgetBytes = 1 << 30
+
 // A baseGroup is what a finished backup has of one vgroup. The zero value has nothing.
 type baseGroup struct {
 	dir      location
@@ -199,7 +203,8 @@ func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g i
 
 	for _, name := range names {
 		path := dir.join(name)
-		if days, bytes := base.trustedDays(dir, name, t.generation); days != nil {
+		mayTrust := base.sums == nil || t.verifiedBytes >= verifyBudgetBytes
+		if days, bytes := base.trustedDays(dir, name, t.generation); days != nil && mayTrust {
 			x.files[name] = days
 			for _, d := range days {
 				day := backup.PartSummary{Day: d, Rows: d.Rows, Bytes: bytes, Sum: base.sumOf(d)}
@@ -215,6 +220,7 @@ func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g i
 			return x, err
 		}
 		if damage == nil {
+			t.verifiedBytes += x.bytesIn(path)
 			continue
 		}
 		baseDamage := base.damageOf(name)
@@ -255,6 +261,19 @@ func (x dayIndex) verify(ctx context.Context, path location) (damage, _ error) {
 		delete(x.files, name)
 	}
 	return damage, err
+}
+
+// bytesIn returns the size of the days that verify has found in an undamaged file. It counts each day once and
+// ignores the size of the file, so that a writer cannot use up the budget with padding.
+func (x dayIndex) bytesIn(path location) (bytes uint64) {
+	seen := map[backup.Day]bool{}
+	for _, day := range x.files[path.base()] {
+		if d := x.days[day]; d.path == path && !seen[day] {
+			seen[day] = true
+			bytes += d.Bytes
+		}
+	}
+	return bytes
 }
 
 // copyDay copies the part of a day that x lists. If it was trusted wrongly, the download must be repeated.

@@ -56,7 +56,7 @@ func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, ba
 		return err
 	}
 
-	t.generation = nextGeneration(bases)
+	t.generation, t.verifiedBytes = nextGeneration(bases), 0
 	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.PartSummary, skippable bool, _ error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
 		return p, isServerError(err) || errors.Is(err, errTruncated), err

@@ -39,6 +39,8 @@ type source struct {
 	manifest  backup.Manifest      // of a stream, known only once it has been read
 	missing   []string             // data found missing from the chosen databases so far
 
+	skippedShared bool // a day file was skipped because of bases
+
 	// Tool.authenticate sets these.
 	isUnsealed  bool          // the recovery key has opened the seal
 	checksRows  bool          // that seal also covers the rows

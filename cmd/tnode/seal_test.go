@@ -311,18 +311,17 @@ func TestKeySkipsChangedFiles(t *testing.T) {
 	checkData(t, local, "SELECT result FROM plant.batches", oneSkipped)
 }
 
-// The next backup does not read such a file, but must not vouch for it either.
 func TestChangeThatKeepsTheTimeOfTheFile(t *testing.T) {
 	t.Parallel()
 	s, series := newSealedSite(t), t.TempDir()
 	base, _ := s.add(series)
 	forgeDay(t, base)
 	vtest.Must(t, os.Chtimes(dayFile(base, 2), time.Time{}, time.Now().Add(-time.Hour)))
-	next, _ := s.add(series)
-	checkTnodeFails(t, "2026-01-02", "backup", "verify", "--recovery-key", s.key, next)
-
-	repaired, _ := s.add(series) // because verify has found it
-	s.checkRestore(0, "authenticates", allFailed, "--recovery-key", s.key, repaired)
+	next, out := s.add(series)
+	if shared := sharedDays(base, next); !isMarked(base) || !slices.Equal(shared, []int{1, 3}) {
+		t.Errorf("the days %v are shared, and the base is marked: %v\n%s", shared, isMarked(base), out)
+	}
+	s.checkRestore(0, "authenticates", allFailed, "--recovery-key", s.key, next)
 }
 
 func TestNewRecoveryKeyTakesOverNothing(t *testing.T) {

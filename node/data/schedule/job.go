@@ -51,6 +51,8 @@ type Failure struct {
 	Text string
 	// Public is set if Text names no database, so that an alarm may show it to every account.
 	Public bool
+	// BackedUp is set if the backup has succeeded, and Text is about other backups of the series.
+	BackedUp bool `json:",omitzero"`
 }
 
 func (f *Failure) Error() string { return f.Text }

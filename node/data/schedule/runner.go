@@ -32,7 +32,7 @@ type Runner struct {
 
 	Fingerprint func(*meta.View) string // see Job.Fingerprint
 
-	problem atomic.Pointer[string] // why backups fail; nil if they work
+	problem atomic.Pointer[string] // the description of the alarm; nil if backups work
 }
 
 // Host is a Runner's interface to its host. *host.Host implements it.
@@ -121,7 +121,7 @@ func (r *Runner) complete(ctx context.Context, s Schedule) {
 		if since := time.Unix(s.Since, 0); since.After(j.Due) && since.Before(time.Now()) {
 			j.Due = since
 		}
-		slow := time.AfterFunc(slowJob, func() { r.problem.Store(new("it does not finish; check that " + j.Dir + " responds")) })
+		slow := time.AfterFunc(slowJob, func() { r.problem.Store(new(failsText + "it does not finish; check that " + j.Dir + " responds")) })
 		err := r.Execute(ctx, j)
 		slow.Stop()
 		if ctx.Err() != nil {
@@ -167,11 +167,18 @@ func allBackedUpSince(before, now *meta.View) bool {
 	return len(now.Databases) > 0 && !slices.ContainsFunc(now.Databases, unchanged)
 }
 
+const failsText = "its scheduled backup fails: "
+
+// publicText describes the error of a job for an alarm, which every account may see.
 func publicText(err error) string {
-	if f, ok := errors.AsType[*Failure](err); ok && f.Public {
-		return f.Text
+	f, ok := errors.AsType[*Failure](err)
+	switch {
+	case !ok || !f.Public:
+		return failsText + `its log has the cause, in "scheduled backup failed"`
+	case f.BackedUp:
+		return "its scheduled backup works, but " + f.Text
 	}
-	return `its log has the cause, in "scheduled backup failed"`
+	return failsText + f.Text
 }
 
 // Findings reports that the backups of this host fail. It is safe for concurrent use.
@@ -181,7 +188,7 @@ func (r *Runner) Findings(host string) []alarm.Finding {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.BackupOverdue, Object: host, Description: "its scheduled backup fails: " + *problem,
+		Code: alarm.BackupOverdue, Object: host, Description: *problem,
 		Action: "correct the cause on that host, which tries again within 30 minutes, " +
 			"or at once after tnode backup schedule DIR; see tnode help operate/backup",
 	}}

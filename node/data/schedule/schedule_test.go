@@ -49,6 +49,7 @@ func TestRunner(t *testing.T) {
 			{"Dec 31 02:30", nil, ""},
 			{"Jan 1 02:30", unmounted, ""},
 			{"Jan 1 02:30", unmounted, "not mounted"},
+			{"Jan 1 02:30", &Failure{Text: "an older one is damaged", Public: true, BackedUp: true}, "its scheduled backup works"},
 			{"Jan 1 02:30", errors.New("plant, vgroup 2"), "its log has the cause"},
 			{"Jan 1 02:30", nil, ""},
 		} {
