@@ -33,6 +33,9 @@ type Failure struct {
 	Text  string
 	Table string `json:",omitempty"` // table whose definitions conflict
 	Login bool   `json:",omitzero"`  // the sink did not accept the account or its password
+
+	// HeldPassword is set if the sink has imported the accounts, except for a password that the pipe may not set.
+	HeldPassword bool `json:",omitzero"`
 }
 
 // Error returns f.Text.
@@ -65,6 +68,3 @@ func FailureOf(err error) *Failure {
 	}
 	return f
 }
-
-// HeldBackText is part of the note of a stream whose database the sink holds back. tnode pipe check looks for it.
-const HeldBackText = "is newer than the pipe, and the sink has its own database of that name"

@@ -184,17 +184,13 @@ func (p clusterPair) compareDatabase(ctx context.Context, c *comparison, db stri
 	if t.before, err = readStreams(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(t.before, databaseStreams.isHeldBack); i >= 0 {
-		// Any remedy would change the sink's own database.
-		c.add(Differs, "database "+db, remedy{}, "%s", t.before[i].describe())
-		return nil
-	}
 	for _, f := range t.before {
 		t.pipes[slices.Index(p.sides[:], f.source)] = f.name
 	}
 	// A side's database should exist on the other side if a pipe ships it. Without any pipe, the
 	// sink is expected to have all databases of the source.
 	wanted := [2]bool{t.pipes[0] != "" || len(p.pipes) == 0, t.pipes[1] != ""}
+	first := len(c.findings)
 	if !c.compareDatabase(db, wanted) {
 		return nil
 	}
@@ -208,6 +204,13 @@ func (p clusterPair) compareDatabase(ctx context.Context, c *comparison, db stri
 	}
 	if resyncFailed := c.compareContents(db, sideContents, t); resyncFailed {
 		return p.explain(ctx, c, db, t.pipes)
+	}
+
+	// A remedy would change a database that may be the sink's own. compareContents has named the sink's reason.
+	if slices.ContainsFunc(t.after, databaseStreams.neverAccepted) {
+		for i := first; i < len(c.findings); i++ {
+			c.findings[i].remedy = remedy{}
+		}
 	}
 	return nil
 }

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/tarbitrator/tarbitrator/replication"
 )
 
 // This file shows how far pipes have replicated. It implements tnode pipe status (Status) and
@@ -86,9 +84,10 @@ func (f databaseStreams) delivers() bool {
 	return slices.ContainsFunc(f.streams, func(r record) bool { return r["status"] == running || r["status"] == discarding })
 }
 
-// isHeldBack reports whether the sink refuses the database because it has its own of that name.
-func (f databaseStreams) isHeldBack() bool {
-	return strings.Contains(f.worst()["note"], replication.HeldBackText)
+// neverAccepted reports whether the sink has refused the database from the start, as it does if it has its own of that name.
+func (f databaseStreams) neverAccepted() bool {
+	hasBegun := func(r record) bool { return r.count("current") > 0 || r["resync_percent"] != "" }
+	return f.sum("refusals") > 0 && !slices.ContainsFunc(f.streams, hasBegun)
 }
 
 func (f databaseStreams) sum(column string) (n int) {

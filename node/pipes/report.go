@@ -118,6 +118,8 @@ type pipeReport struct {
 	Totals Totals
 	Tasks  []client.PipeTask `json:",omitempty"`
 	Users  string            `json:",omitempty"` // why copying users failed
+
+	HeldPassword bool `json:",omitzero"` // Users is only about a password; see replication.Failure
 }
 
 // Serve is the handler of MethodReport.
@@ -169,7 +171,7 @@ func (s *Streams) memoryReport(q reportRequest) report {
 	r := report{Pipes: map[uint64]pipeReport{}, Contacts: slices.Collect(maps.Values(s.mu.contacts))}
 	r.Refusals = slices.Collect(maps.Values(s.mu.refusals))
 	for number, stats := range s.mu.stats {
-		p := pipeReport{Totals: stats.last(time.Since(s.began), q.Window), Users: stats.usersErr}
+		p := pipeReport{Totals: stats.last(time.Since(s.began), q.Window), Users: stats.usersErr, HeldPassword: stats.heldPassword}
 		if q.Tasks {
 			p.Tasks = slices.Clone(stats.tasks)
 		}

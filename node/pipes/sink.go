@@ -102,7 +102,7 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	return resp, err
 }
 
-const heldAdvice = "database %[1]s " + replication.HeldBackText + ". " +
+const heldAdvice = "database %[1]s is newer than the pipe, and the sink has its own database of that name. " +
 	"To merge them, run at the source: tnode pipe start -i %[2]s %[1]s. " +
 	"The source's accounts can then change and drop the sink's tables. " +
 	"To keep them apart, run at the source: ALTER DATABASE %[1]s REPLICATE 0. See tnode help reference/pipes#a-database-of-the-sink"

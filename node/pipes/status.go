@@ -125,7 +125,7 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 	row.Tasks = append(row.Tasks, stats.Tasks...)
 	row.Refusals = mostRefusals
 	row.MaxRefusals = replication.MaxRefusals
-	row.Note = s.pipeNote(p, &row, stats.Users)
+	row.Note = s.pipeNote(p, &row, stats)
 	return row
 }
 
@@ -149,7 +149,9 @@ func (s clusterStatus) mergedStats(p meta.Pipe) (all pipeReport) {
 		part := r.Pipes[p.Number]
 		all.Totals.add(part.Totals)
 		all.Tasks = append(all.Tasks, part.Tasks...)
-		all.Users = cmp.Or(all.Users, part.Users)
+		if all.Users == "" {
+			all.Users, all.HeldPassword = part.Users, part.HeldPassword
+		}
 	}
 	slices.SortStableFunc(all.Tasks, func(a, b client.PipeTask) int { return b.Ended.Compare(a.Ended) })
 	all.Tasks = all.Tasks[:min(len(all.Tasks), maxTasks)]
@@ -205,7 +207,7 @@ func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 }
 
 // pipeNote returns the note of a pipe's worst stream, followed by any other data that is not replicated.
-func (s clusterStatus) pipeNote(p meta.Pipe, row *client.Pipe, usersErr string) string {
+func (s clusterStatus) pipeNote(p meta.Pipe, row *client.Pipe, stats pipeReport) string {
 	var notes, paused, missing []string
 	addIf := func(applies bool, note string) {
 		if applies {
@@ -225,7 +227,8 @@ func (s clusterStatus) pipeNote(p meta.Pipe, row *client.Pipe, usersErr string) 
 	addIf(row.Note != "", row.Note)
 	addIf(paused != nil, "partly stopped: run "+startStatement(p, slices.Compact(paused)...))
 	addIf(missing != nil, "databases that do not exist in this cluster or have REPLICATE 0: "+strings.Join(missing, ", "))
-	if usersErr != "" && !strings.Contains(usersErr, HeldPasswordText) {
+	usersErr := stats.Users
+	if usersErr != "" && !stats.HeldPassword {
 		usersErr = "users are not copied: " + usersErr
 	}
 	addIf(usersErr != "" && row.Status != client.PipeInterrupted, usersErr)

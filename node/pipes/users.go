@@ -27,9 +27,6 @@ type UsersRequest struct {
 	meta.UserOffer
 }
 
-// HeldPasswordText is part of the sink's answer if it has imported everything except a password that it may not set.
-const HeldPasswordText = "has a new password at the source, but the old one still works at the sink"
-
 // exportUsersLoop periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
 func (s *Streams) exportUsersLoop(ctx context.Context, view *meta.View, p meta.Pipe) {
 	sink := s.clientOf(view, p)
@@ -71,5 +68,7 @@ func (s *Streams) recordUsersResult(p meta.Pipe, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.statsLocked(p.Number).usersErr = why
+	stats := s.statsLocked(p.Number)
+	stats.usersErr = why
+	stats.heldPassword = err != nil && replication.FailureOf(err).HeldPassword
 }

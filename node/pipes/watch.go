@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -90,11 +89,11 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 		for database, x := range s.streamsOf(p) {
 			x.addFindings(now, p, database, add)
 		}
-		switch why := s.mergedStats(p).Users; {
-		case strings.Contains(why, HeldPasswordText):
-			add(alarm.PipeInterrupted, why, "set that account's password at the sink with ALTER USER")
-		case why != "":
-			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+why,
+		switch stats := s.mergedStats(p); {
+		case stats.HeldPassword:
+			add(alarm.PipeInterrupted, stats.Users, "set that account's password at the sink with ALTER USER")
+		case stats.Users != "":
+			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+stats.Users,
 				"if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
 		}
 	}

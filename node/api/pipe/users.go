@@ -13,11 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/replication"
 )
 
 // This file serves the request with which a source offers its accounts. meta.Importer decides what changes.
 
-const heldPasswordAdvice = "user %s " + pipes.HeldPasswordText + ", " +
+const heldPasswordAdvice = "user %s has a new password at the source, but the old one still works at the sink, " +
 	"where a pipe may not set it. Run at the sink: ALTER USER %[1]s PASS '...'. See tnode help reference/pipes#copied-accounts"
 
 // importUsers merges the accounts of a source into those of this cluster, and returns how many have changed.
@@ -57,7 +58,8 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 		account, _ := view.User(s.User)
 		plan, changes, held := meta.Importer{View: view, Account: account, Lapsed: offer.Lapsed, Excluded: offer.Excluded}.Plan(offered)
 		if held && notice == nil {
-			notice = fmt.Errorf(heldPasswordAdvice, sql.TableName{Name: offered.Name})
+			text := fmt.Sprintf(heldPasswordAdvice, sql.TableName{Name: offered.Name})
+			notice = &replication.Failure{Cause: replication.Refused, Text: text, HeldPassword: true}
 		}
 		if !changes {
 			continue
