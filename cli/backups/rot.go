@@ -105,7 +105,8 @@ func checkUndamaged(dir location) error {
 	if damaged == 0 {
 		return err
 	}
-	return &schedule.Failure{Public: true, BackedUp: true, Text: fmt.Sprintf("the disk or a writer has damaged %d of the %d backups in %s, "+
+	text := fmt.Sprintf("the disk or a writer has damaged %d of the %d backups in %s, "+
 		"and the newer ones are complete again: check that disk, and who can write to it; "+
-		"this ends when those that contain the file %q have expired or are removed", damaged, len(all), dir, damagedName)}
+		"this ends when those that contain the file %q have expired or are removed", damaged, len(all), dir, damagedName)
+	return &schedule.Failure{Public: true, BackedUp: true, Text: text}
 }

@@ -121,7 +121,9 @@ func (r *Runner) complete(ctx context.Context, s Schedule) {
 		if since := time.Unix(s.Since, 0); since.After(j.Due) && since.Before(time.Now()) {
 			j.Due = since
 		}
-		slow := time.AfterFunc(slowJob, func() { r.problem.Store(new(failsText + "it does not finish; check that " + j.Dir + " responds")) })
+		slow := time.AfterFunc(slowJob, func() {
+			r.problem.Store(new(failsText + "it does not finish; check that " + j.Dir + " responds"))
+		})
 		err := r.Execute(ctx, j)
 		slow.Stop()
 		if ctx.Err() != nil {
