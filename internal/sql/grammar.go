@@ -507,8 +507,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "CREATE DNODE",
 	Syntax: "CREATE DNODE {'host:port' | host PORT n} [PROOF 'digits']",
-	Text: "Admits a data host to the cluster. The waiting host logs this statement, including its proof. " +
-		"Run it in tnode sql on a member.",
+	Text: "Admits a data host to the cluster. The waiting host logs its proof in the line 'data directory is in no cluster'. " +
+		"Run the statement in tnode sql on a member.",
 	Examples:    []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
 	Unsupported: []string{"CREATE MNODE ON DNODE 2"},
 }, {
