@@ -109,7 +109,10 @@ var timeUnits = []struct {
 	{"seconds", time.Second}, {"milliseconds", time.Millisecond}, {"microseconds", time.Microsecond}, {"nanoseconds", time.Nanosecond},
 }
 
-// otherReading returns the recent time that n is in another unit than p, or as the digits of a date, and
+// A number in this range around the present year is taken for a year.
+const yearsBack, yearsAhead = 20, 10
+
+// otherReading returns the recent time that n is in another unit than p, as the digits of a date or as a year, and
 // names that reading. The name is empty if there is none, or if n is a recent time in p.
 //
 // Recent times are those from the year 2000 until a century from now. So 0 and the largest BIGINT remain
@@ -130,6 +133,9 @@ func otherReading(n int64, p sql.Precision, now time.Time) (meant time.Time, nam
 		if t, err := time.Parse(layout, strconv.FormatInt(n, 10)); err == nil && isRecent(t.Unix()) {
 			meant, name = t, "a date"
 		}
+	}
+	if year := int64(now.Year()); n >= year-yearsBack && n <= year+yearsAhead {
+		meant, name = time.Date(int(n), time.January, 1, 0, 0, 0, 0, time.UTC), "a year"
 	}
 	return meant, name
 }
