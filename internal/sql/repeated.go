@@ -3,8 +3,9 @@ package sql
 import "slices"
 
 // This file decides which instant a statement means by a local time that occurs twice. The evidence is
-// the order of the rows (clockorder.go), and the host's clock: a live writer sends a time that has just
-// passed. For a shift of one hour, the age of the earlier instant decides:
+// the order of the rows (clockorder.go), the table's stored rows (backlog.go), and the host's clock: a live
+// writer sends a time that has just passed. For a shift of one hour, the clock reads the age
+// of the earlier instant as follows:
 //
 //	-5 to 45 minutes   the earlier instant; the later one is well in the future
 //	55 to 75 minutes   the later instant, which is at most 15 minutes old
@@ -24,7 +25,9 @@ const (
 // Settle decides the repeated times among the stamps of one table, which are in the order of the statement.
 // It sets the Time of each decided stamp, and clears its shift. A skipped time is never decided: its writer
 // ignores the change, so its later times are wrong as well.
-func (tc TimeContext) Settle(stamps []Stamp, p Precision) {
+//
+// Settle calls history only for repeated times that the statement leaves open. It returns the errors of history.
+func (tc TimeContext) Settle(stamps []Stamp, p Precision, history History) error {
 	nights := map[ClockChange][]*Stamp{}
 	for i := range stamps {
 		if c, ok := ChangeNear(stamps[i].Time, tc.Zone, p); ok {
@@ -32,7 +35,10 @@ func (tc TimeContext) Settle(stamps []Stamp, p Precision) {
 		}
 	}
 	for change, rows := range nights {
-		decide := newNight(change, p.Of(tc.Now), rows).rule()
+		decide, err := newNight(change, p.Of(tc.Now), rows).rule(history)
+		if err != nil {
+			return err
+		}
 		for i, s := range rows {
 			if s.ShiftSeconds <= 0 {
 				continue
@@ -46,6 +52,7 @@ func (tc TimeContext) Settle(stamps []Stamp, p Precision) {
 			}
 		}
 	}
+	return nil
 }
 
 // A night is the evidence of one table's rows near one change.
@@ -54,6 +61,8 @@ type night struct {
 	now    int64
 	rows   []*Stamp
 	order  ClockOrder
+
+	repeated []int64 // the earlier instants of the repeated rows, ascending
 
 	byClock             [later + 1]int // counts the repeated rows by the verdict of the clock
 	hasBefore, hasAfter bool           // some row lies before or after the repeated hour
@@ -76,7 +85,8 @@ func newNight(change ClockChange, now int64, rows []*Stamp) *night {
 		}
 	}
 	slices.Sort(repeated)
-	n.hasDuplicates = len(slices.Compact(repeated)) < len(repeated)
+	n.repeated = slices.Compact(repeated)
+	n.hasDuplicates = len(n.repeated) < len(repeated)
 	return n
 }
 
@@ -98,7 +108,7 @@ func (n *night) isLive(ts int64) bool {
 }
 
 // rule returns the function that decides each repeated row.
-func (n *night) rule() func(row int) instant {
+func (n *night) rule(history History) (func(row int) instant, error) {
 	// Rows that continue from before the repeated hour without a turn are more likely a backlog of the first
 	// hour, even if they arrive exactly one hour late.
 	mayBeLater := !n.hasBefore
@@ -115,19 +125,29 @@ func (n *night) rule() func(row int) instant {
 		endsLater = n.isLive(n.rows[last].Time)
 	}
 
+	// A step back among rows that are all live is disorder, and not the change.
 	switch {
-	case allEarlier, allLater: // a step back among these rows is disorder, and not the change
-		return n.liveInstant
-	case turns:
-		return n.orderedInstant
+	case allEarlier, len(n.repeated) == 0:
+		return n.liveInstant, nil
+	case turns && !allLater:
+		return n.orderedInstant, nil
 	case ascends && n.liveInstant(last) == earlier && !n.hasAfter:
-		return func(int) instant { return earlier }
-	case ascends && endsLater && mayBeLater:
-		return func(int) instant { return later }
+		return func(int) instant { return earlier }, nil
+	case ascends, allLater:
+		looksLive := allLater || endsLater && mayBeLater
+		hour, err := n.continuedHour(history, looksLive)
+		if hour == undecided {
+			return n.pastInstant, err
+		}
+		return func(int) instant { return hour }, err
 	case allLive && mayBeLater:
-		return n.liveInstant
+		return n.liveInstant, nil
+	case len(n.rows) == 2 && !n.hasBefore && !n.hasAfter: // too few to show a direction
+		if crosses, err := n.pairCrossesChange(history); crosses || err != nil {
+			return func(row int) instant { return [2]instant{earlier, later}[row] }, err
+		}
 	}
-	return n.pastInstant
+	return n.pastInstant, nil
 }
 
 func (n *night) orderedInstant(row int) instant {

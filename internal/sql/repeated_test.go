@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,8 +18,8 @@ func loadZone(t testing.TB, name string) *time.Location {
 	return zone
 }
 
-// settle returns the stamps of the texts after Settle.
-func settle(t *testing.T, tc TimeContext, texts []string) (stamps []Stamp) {
+// settle returns the stamps of the texts after Settle, for a table that has the stored timestamps.
+func settle(t *testing.T, tc TimeContext, texts []string, stored ...int64) (stamps []Stamp) {
 	t.Helper()
 	var parser stampParser
 	for _, s := range texts {
@@ -28,7 +29,16 @@ func settle(t *testing.T, tc TimeContext, texts []string) (stamps []Stamp) {
 		}
 		stamps = append(stamps, stamp)
 	}
-	tc.Settle(stamps, Millisecond)
+	history := func(from, to int64) ([]int64, error) {
+		times := slices.DeleteFunc(slices.Clone(stored), func(ts int64) bool { return ts < from || ts >= to })
+		slices.Sort(times)
+		times = slices.Compact(times)
+		slices.Reverse(times)
+		return times[:min(2, len(times))], nil
+	}
+	if err := tc.Settle(stamps, Millisecond, history); err != nil {
+		t.Fatal(err)
+	}
 	return stamps
 }
 
@@ -69,7 +79,7 @@ func TestSettle(t *testing.T) {
 
 		// The clock must not merge two rows, or move the first hour of a backlog.
 		{"01:00", "02:00 02:00", "??"},
-		{"01:10", "01:50 02:00 02:10", "S??"},
+		{"01:10", "01:50 02:00 02:10", "SSS"},
 		{"00:56", "02:55 02:05 02:00", "S??"},
 	} {
 		now, err := time.Parse(time.DateTime, "2026-10-25 "+c.nowUTC+":00")
@@ -133,8 +143,8 @@ func TestStampExplainsItsShift(t *testing.T) {
 	for _, c := range []struct{ zone, text, want string }{
 		{"Europe/Berlin", "2026-10-25 02:30", "repeats '2026-10-25 02:30:00', and neither"},
 		{"Europe/Berlin", "2026-10-25 02:00", "add the offset +02:00 or +01:00"},
-		{"Europe/Berlin", "2026-03-29 02:00:00.5", "skips '2026-03-29 02:00:00.5': add the offset +01:00 or +02:00"},
-		{"America/Santiago", "2026-09-06 00:00", "skips '2026-09-06 00:00:00': add the offset -04:00 or -03:00"},
+		{"Europe/Berlin", "2026-03-29 02:00:00.5", "skips '2026-03-29 02:00:00.5': give all rows of this sender"},
+		{"America/Santiago", "2026-09-06 00:00", "the offset of its clock, -04:00 or -03:00"},
 		{"America/Santiago", "2026-09-06", ""},
 		{"America/Havana", "2026-11-01", ""},
 		{"Europe/Berlin", "2026-10-25 02:30 +01", ""},

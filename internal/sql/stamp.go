@@ -96,10 +96,11 @@ func (s Stamp) Explain(zone *time.Location, p Precision) string {
 	const layout, offsetLayout = "2006-01-02 15:04:05.999999999", "-07:00"
 	byOld := p.Time(s.Time).In(zone)
 	byNew := byOld.In(time.FixedZone("", offsetAt(byOld, zone)-int(s.ShiftSeconds)))
-	remedy := fmt.Sprintf("add the offset %s or %s", byOld.Format(offsetLayout), byNew.Format(offsetLayout))
+	offsets := byOld.Format(offsetLayout) + " or " + byNew.Format(offsetLayout)
 	if s.ShiftSeconds < 0 {
-		return fmt.Sprintf("the time zone %s skips '%s': %s", zone, byNew.Format(layout), remedy)
+		return fmt.Sprintf("the time zone %s skips '%s': give all rows of this sender the offset of its clock, %s, "+
+			"because this row alone would replace another one", zone, byNew.Format(layout), offsets)
 	}
-	return fmt.Sprintf("the time zone %s repeats '%s', and neither the order of the rows nor the clock tells which is meant: %s",
-		zone, byOld.Format(layout), remedy)
+	return fmt.Sprintf("the time zone %s repeats '%s', and neither the other rows nor the clock tell which is meant: "+
+		"add the offset %s", zone, byOld.Format(layout), offsets)
 }

@@ -17,11 +17,12 @@ import (
 
 // Insert runs an INSERT that has not been read yet, and returns the number of rows stored. It
 // evaluates time expressions such as NOW with m. The caller must have reserved InsertCost bytes of
-// memory for the statement, and ctx must bound the wait for leaders.
+// memory for the statement, and ctx must bound the wait for leaders. Insert calls newest only
+// for a table with a local time that occurs twice.
 //
 // If only some tables were stored, the error is a *PartialError. If all rows were stored except
 // some whose time is ambiguous or too fine, it is a *DiscardError.
-func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
+func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, newest NewestTimes) (int64, error) {
 	consumed := false // an Insert can be read only once
 	sent := 0         // attempts that have reached the leaders
 	var lost discards
@@ -37,7 +38,7 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 		if err := w.readAll(ctx, s, q, m, work); err != nil {
 			return err
 		}
-		found, err := w.settleTimes(ctx, s, m, work)
+		found, err := w.settleTimes(ctx, s, m, newest, work)
 		if err != nil {
 			return err
 		}

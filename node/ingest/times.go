@@ -3,11 +3,13 @@ package ingest
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -61,9 +63,14 @@ func (d *discards) add(dest *destination, table string, reason func() string) {
 	d.Add(table, reason)
 }
 
+// NewestTimes is an sql.History for any table. A table that does not exist has no rows.
+type NewestTimes func(ctx context.Context, s access.Session, table sql.TableName, from, to int64) ([]int64, error)
+
 // settleTimes decides the repeated local times in the batches, and removes the rows whose time stays
 // ambiguous. It counts these rows, and those that rounding will replace.
-func (w *Writer) settleTimes(ctx context.Context, s access.Session, m sql.TimeContext, work *insertion) (lost discards, _ error) {
+func (w *Writer) settleTimes(
+	ctx context.Context, s access.Session, m sql.TimeContext, newest NewestTimes, work *insertion,
+) (lost discards, _ error) {
 	doubts := work.rows.Doubts()
 	if doubts == nil {
 		return lost, nil
@@ -72,7 +79,15 @@ func (w *Writer) settleTimes(ctx context.Context, s access.Session, m sql.TimeCo
 		b := &work.batches[n]
 		dest := work.destination(s.DatabaseOf(work.tableRefs[b.refIndexes[0]].target.TableName))
 		if work.rows.HasShifts() {
-			b.settleShifts(work.rows.Memory, m, dest, doubts, &lost)
+			readCtx := vnode.WithReadScope(ctx) // the tables of a batch share one read barrier
+			settle := func(table string, stamps []sql.Stamp) error {
+				return m.Settle(stamps, dest.precision, func(from, to int64) ([]int64, error) {
+					return newest(readCtx, s, sql.TableName{Database: dest.db.Name, Name: table}, from, to)
+				})
+			}
+			if err := b.settleShifts(work.rows.Memory, m.Zone, dest, doubts, &lost, settle); err != nil {
+				return lost, err
+			}
 			for i := range b.tables {
 				if err := w.checkBackfill(ctx, s, dest, &work.tableRefs[b.refIndexes[i]], &b.tables[i]); err != nil {
 					return lost, err
@@ -86,7 +101,10 @@ func (w *Writer) settleTimes(ctx context.Context, s access.Session, m sql.TimeCo
 }
 
 // settleShifts gives each row of b its decided time, and cuts the other rows out of b.tables.
-func (b *batch) settleShifts(memory *alloc.Allocator, m sql.TimeContext, dest *destination, doubts sql.Doubts, lost *discards) {
+func (b *batch) settleShifts(
+	memory *alloc.Allocator, zone *time.Location, dest *destination, doubts sql.Doubts, lost *discards,
+	settle func(table string, stamps []sql.Stamp) error,
+) error {
 	// Clauses with other columns may repeat the same times, which would look like a change of the clocks.
 	type sequence struct {
 		table string
@@ -100,8 +118,10 @@ func (b *batch) settleShifts(memory *alloc.Allocator, m sql.TimeContext, dest *d
 		}
 		alloc.Put(memory, sequences, sequence{t.Table, t.Rows}, stamps)
 	}
-	for _, stamps := range sequences {
-		m.Settle(stamps, dest.precision)
+	for key, stamps := range sequences {
+		if err := settle(key.table, stamps); err != nil {
+			return err
+		}
 	}
 
 	var tables []op.TableRows
@@ -114,7 +134,7 @@ func (b *batch) settleShifts(memory *alloc.Allocator, m sql.TimeContext, dest *d
 		for row := t.From; row < t.To; row++ {
 			stamp := stamps[row-t.From]
 			if stamp.ShiftSeconds != 0 {
-				lost.add(dest, t.Table, func() string { return stamp.Explain(m.Zone, dest.precision) })
+				lost.add(dest, t.Table, func() string { return stamp.Explain(zone, dest.precision) })
 				continues = false
 				continue
 			}
@@ -126,6 +146,7 @@ func (b *batch) settleShifts(memory *alloc.Allocator, m sql.TimeContext, dest *d
 		}
 	}
 	b.tables, b.refIndexes = tables, refIndexes
+	return nil
 }
 
 // countReplaced counts the rows of b that lose a value to rounding.

@@ -148,7 +148,10 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	m := w.env.Memory.Fork(ctx)
 	defer m.Release()
 	rows, bytes := []ingest.TableRows{{Table: w.table.Name, Columns: w.names}}, 0
-	stamps := w.settleTimes(m, b)
+	stamps, err := w.settleTimes(ctx, m, b)
+	if err != nil {
+		return err
+	}
 	for row := range b.Rows {
 		for i, c := range w.columns {
 			if row < len(stamps) && stamps[row].ShiftSeconds != 0 {
@@ -179,9 +182,9 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 
 // settleTimes applies the rules of INSERT ... VALUES to the timestamps of one page, if they are texts. It returns
 // a stamp for each row before the first invalid time, which convert reports. A stamp with a shift is discarded.
-func (w *resultWriter) settleTimes(m *alloc.Allocator, b *exec.Batch) (stamps []sql.Stamp) {
+func (w *resultWriter) settleTimes(ctx context.Context, m *alloc.Allocator, b *exec.Batch) (stamps []sql.Stamp, _ error) {
 	if w.textKey < 0 {
-		return nil
+		return nil, nil
 	}
 	for row := range b.Rows {
 		stamp, err := sql.ParseStamp(b.Columns[w.textKey].Value(row).Text, w.env.Time.Zone, w.precision)
@@ -190,7 +193,13 @@ func (w *resultWriter) settleTimes(m *alloc.Allocator, b *exec.Batch) (stamps []
 		}
 		stamps = alloc.Append(m, stamps, stamp)
 	}
-	w.env.Time.Settle(stamps, w.precision)
+	history := func(from, to int64) ([]int64, error) {
+		cpu.Release(ctx) // the query needs a slot of its own
+		return w.NewestTimes(ctx, w.session, w.table, from, to)
+	}
+	if err := w.env.Time.Settle(stamps, w.precision, history); err != nil {
+		return nil, err
+	}
 
 	log := ingest.RoundingLog[struct{}]{Memory: m}
 	log.Begin(w.table.Name, slices.Delete(slices.Clone(w.names), w.textKey, w.textKey+1))
@@ -204,7 +213,7 @@ func (w *resultWriter) settleTimes(m *alloc.Allocator, b *exec.Batch) (stamps []
 	for r := range log.Replaced {
 		w.discarded.Add(r.Table, func() string { return r.Reason(w.precision) })
 	}
-	return stamps
+	return stamps, nil
 }
 
 // reportDiscarded returns nil unless the statement has discarded rows.

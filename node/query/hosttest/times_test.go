@@ -38,7 +38,8 @@ func TestWriterOfLocalTimesLosesNoRow(t *testing.T) {
 			for _, sent := range []time.Time{now, now.Add(time.Minute)} {
 				q, err := sql.Parse("INSERT INTO " + table + " VALUES" + values)
 				if err == nil {
-					_, err = h.Services(0).Writer.Insert(t.Context(), root, q.(*sql.Insert), sql.TimeContext{Now: sent, Zone: zone})
+					moment := sql.TimeContext{Now: sent, Zone: zone}
+					_, err = h.Services(0).Writer.Insert(t.Context(), root, q.(*sql.Insert), moment, h.gateway.NewestTimes)
 				}
 				if err != nil {
 					t.Fatalf("%s at %v: %v", values, sent, err)
