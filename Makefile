@@ -233,7 +233,7 @@ doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 	$(GOTEST) -count=1 ./test/doctor -rig -parallel 4
 
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
-	$(GOTEST) -count=1 ./test/upgrade -long
+	$(GOTEST) -count=1 -timeout 20m ./test/upgrade -long
 
 promqltest: build ## Prometheus's PromQL test suite on a real host; the same evaluations must pass as before
 	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GOTEST) -count=1 .

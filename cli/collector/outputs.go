@@ -65,7 +65,6 @@ type outputs struct {
 	Timeout       time.Duration
 	FlushInterval string
 	MinBuffer     int
-	statesCeiling bool // it was read from a file that has separate outputs for narrow and wide metrics
 
 	// The settings that a user may have added. Each line of the two texts follows a newline.
 	Connection   string            // TOML for all outputs

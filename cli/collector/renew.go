@@ -30,7 +30,7 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
-	present, err := presentTraffic(ctx, c, f.outputs)
+	present, err := presentRate(ctx, c, f.outputs)
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
@@ -53,30 +53,14 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 	return nil
 }
 
-// traffic is what a collector has sent in the last minute.
-type traffic struct {
-	rows float64 // a second
-	used float64 // the share of the file's ceilings that they have used, or 0 if that is unknown
-}
-
-// rateFor returns twice the rate that t needs, or o.Rate if t needs at most two thirds of that. A full batch then
-// holds 2.5 s of t, so a link that carries t with a quarter to spare also carries that batch within the timeout.
-func (o outputs) rateFor(t traffic) int {
-	// The two outputs have different ceilings, so the share reveals how many rows are wide.
-	var wide float64
-	if perWide := 1/float64(o.WideRate()) - 1/float64(o.Rate); o.statesCeiling && perWide > 0 {
-		wide = min(max((t.used-t.rows/float64(o.Rate))/perWide, 0), t.rows)
-	}
-
-	const step = 100
-	needed := t.rows
-	if 3*wide > 2*float64(o.WideRate()) {
-		needed += (wideShare - 1) * wide
-	}
-	if 3*needed <= 2*float64(o.Rate) {
+// rateFor returns twice the present rate, or o.Rate if the present one is at most two thirds of that. A full batch then
+// holds 2.5 s of traffic, so a link that carries the traffic with a quarter to spare also carries that batch within the timeout.
+func (o outputs) rateFor(present float64) int {
+	if 3*present <= 2*float64(o.Rate) {
 		return o.Rate
 	}
-	return int(math.Ceil(2*needed/step)) * step
+	const step = 100
+	return int(math.Ceil(2*present/step)) * step
 }
 
 func readLimited(path string) ([]byte, error) {
@@ -104,44 +88,48 @@ func overwrite(path string, before []byte, after string) error {
 	return nil
 }
 
-// presentTraffic returns the traffic of the busiest sender that logs in as o does. It returns an
+// presentRate returns the rows a second of the busiest sender that logs in as o does. It returns an
 // error if the cluster could not serve the new outputs.
-func presentTraffic(ctx context.Context, c *client.Client, o outputs) (busiest traffic, _ error) {
+func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest float64, _ error) {
 	users, err := c.Query(ctx, "SHOW USERS") // also selects a host that responds
 	if err != nil {
-		return busiest, fmt.Errorf("list accounts: %w", err)
+		return 0, fmt.Errorf("list accounts: %w", err)
 	}
 	if len(rowsOf(users, o.Account)) == 0 {
-		return busiest, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
+		return 0, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
 	}
 
 	// An older host would make the new output drop its batch when a login is refused.
 	status, err := c.Status(ctx, c.EndPoint())
 	if err != nil {
-		return busiest, fmt.Errorf("list hosts: %w", err)
+		return 0, fmt.Errorf("list hosts: %w", err)
 	}
 	if status.Level < int(level.Seventh) {
-		return busiest, fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
+		return 0, fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
 			status.Level, level.Seventh)
 	}
 
 	senders, err := c.Query(ctx, "SHOW SENDERS")
 	if err != nil {
-		return busiest, fmt.Errorf("list senders: %w", err)
+		return 0, fmt.Errorf("list senders: %w", err)
 	}
 	for _, sender := range rowsOf(senders, o.Account) {
-		rows, _ := strconv.ParseFloat(sender["rows_per_second"], 64)
-		percent, _ := strconv.ParseFloat(sender["ceiling_percent"], 64) // zero for NULL
-		if rows > busiest.rows {
-			busiest = traffic{rows, percent / 100}
+		rate, err := strconv.ParseFloat(sender["rows_per_second"], 64)
+		if err != nil {
+			return 0, fmt.Errorf("list senders: %w", err)
 		}
+		busiest = max(busiest, rate)
 	}
 	return busiest, nil
 }
 
-func (f telegrafFile) advise(log io.Writer, present traffic) {
+func (f telegrafFile) advise(log io.Writer, present float64) {
 	fmt.Fprintf(log, "While a host is dead, it keeps up with %d metrics a second, or %d with over 15 fields. Collector %s sends %.0f now.\n",
-		f.outputs.Rate, f.outputs.WideRate(), f.outputs.Account, present.rows)
+		f.outputs.Rate, f.outputs.WideRate(), f.outputs.Account, present)
+	if present > float64(f.outputs.WideRate()) {
+		fmt.Fprintf(log, "If most of those have over 15 fields, repeat this command with --rate %d.\n",
+			min(f.outputs.rateFor(wideShare*present), f.outputs.highestRate()))
+	}
 	if f.readsMQTT() {
 		fmt.Fprintln(log, f.outputs.brokerAdvice())
 	}

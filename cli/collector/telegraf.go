@@ -236,7 +236,6 @@ func (s outputSettings) outputs() (o outputs, err error) {
 	rate := o.rateOfBatch(min(cmp.Or(s.BatchSize, telegrafBatch), 1e6))
 	if match := ceiling.FindStringSubmatch(s.Headers["Prefer"]); match != nil {
 		rate, _ = strconv.Atoi(match[1]) // the largest int if it overflows
-		o.statesCeiling = true
 	}
 	o.Rate = min(max(rate, minRate), maxRate)
 	if s.BufferLimit > o.Buffer() {

@@ -146,25 +146,11 @@ func TestRenewalRefusesWhatItWouldLose(t *testing.T) {
 	}
 }
 
-func TestRateForPresentTraffic(t *testing.T) {
-	for _, c := range []struct {
-		rate          int
-		statesCeiling bool
-		present       traffic
-		want          int
-	}{
-		{800, false, traffic{}, 800},
-		{800, false, traffic{400, 400.0 / 300}, 800},
-		{800, false, traffic{600, 2}, 1200},
-		{1200, true, traffic{650, 0.54}, 1200},
-		{1200, true, traffic{600, 1.8}, 14_400}, // all are wide
-		{14_400, true, traffic{620, 0.52}, 14_400},
-		{800, true, traffic{200, 0.6}, 800}, // the wide output has room
-		{4000, true, traffic{5000, 1.25}, 10_000},
+func TestRateForPresentRate(t *testing.T) {
+	for _, c := range []struct{ rate, present, want int }{
+		{800, 0, 800}, {800, 533, 800}, {800, 534, 1100}, {1200, 650, 1200}, {4000, 5000, 10_000},
 	} {
-		o := newOutputs("", "", "", nil)
-		o.Rate, o.statesCeiling = c.rate, c.statesCeiling
-		if got := o.rateFor(c.present); got != c.want {
+		if got := (outputs{Rate: c.rate}).rateFor(float64(c.present)); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}

@@ -49,7 +49,7 @@ var notFuzzed = map[string]string{
 	"mnode/meta.View.idSetting":                         "a number that the program has formatted",
 	"cmd/tarbitrator.serveKey":                          "encoding/json decodes two strings from the machine's root",
 	"cli/collector.hostURLs":                            "the standard library parses addresses that the cluster has validated",
-	"cli/collector.presentTraffic":                      "numbers that the cluster has formatted",
+	"cli/collector.presentRate":                         "a number that the cluster has formatted",
 	"node.ParseConfig":                                  "FuzzParse in internal/conf covers it",
 	"internal/certs.ParseCA":                            "the standard library parses a file of the machine's root",
 	"node/host/invite.Token.call":                       "encoding/json decodes the response of an authenticated host",
