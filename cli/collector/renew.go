@@ -124,7 +124,8 @@ func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest floa
 }
 
 func (f telegrafFile) advise(log io.Writer, present float64) {
-	fmt.Fprintf(log, "While a host is dead, it keeps up with %d metrics a second, or %d with over 15 fields. Collector %s sends %.0f now.\n",
+	fmt.Fprintf(log, "While a host is dead, it keeps up with %d metrics a second, or %d with over 15 fields. "+
+		"Collector %s sends %.0f now.\n",
 		f.outputs.Rate, f.outputs.WideRate(), f.outputs.Account, present)
 	if present > float64(f.outputs.WideRate()) {
 		fmt.Fprintf(log, "If most of those have over 15 fields, repeat this command with --rate %d.\n",
