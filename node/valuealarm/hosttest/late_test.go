@@ -45,7 +45,9 @@ func TestBacklogBehindLiveRows(t *testing.T) {
 	s.write(s.ago(time.Hour, "cold,room=3 temp=4"), s.ago(time.Hour, "cold,room=4 temp=4"), "cold,room=3 temp=4")
 	s.create(tooWarm)
 
-	s.write(append(s.trip("3", 400*time.Second), s.ago(5*time.Minute, "cold,room=4 temp=12"))...)
+	// One write could reach the two vgroups in either order, with a pass in between.
+	s.write(s.ago(5*time.Minute, "cold,room=4 temp=12"))
+	s.write(s.trip("3", 400*time.Second)...)
 	s.awaitPass()
 	s.expectSubjects("raised: too_warm room=4 (late)", "raised: too_warm room=3 (late report of 1 past trip; 1 series active now)")
 	s.expectHistory("room=3", "raised 6m30s, cleared 6m20s")
@@ -123,9 +125,10 @@ func TestOnlyArrivingRowsChangeThePast(t *testing.T) {
 	s.awaitReplay()
 	expect.Equal(t, fmt.Sprint(s.Query(events).Data), fmt.Sprint(before), "in the window")
 
-	for tank, area := range tanks {
-		insert(tank, area, 3*time.Hour, 95)
-		insert(tank, area, 2*time.Hour, 40)
+	// Both rows arrive at once. A pass between them would rightly find a trip that lasts until the next good row.
+	start, end := s.began.Add(-3*time.Hour).UnixMilli(), s.began.Add(-2*time.Hour).UnixMilli()
+	for tank := range tanks {
+		s.Exec(fmt.Sprintf("INSERT INTO plant.%s VALUES (%d, 95) (%d, 40)", tank, start, end))
 	}
 	s.awaitReplay()
 	expect.Equal(t, fmt.Sprint(s.Query(events).Data), fmt.Sprint(before), "after a backlog")

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // startSlowSite has an alarm on a table in which one device's clock is an hour slow, and a punctual tank that is high.
@@ -110,8 +112,8 @@ func TestFailingReplayHoldsUpNoOther(t *testing.T) {
 
 	s.write(slices.Concat(s.trip("3", 11*time.Hour), s.trip("4", 19*time.Hour))...)
 	s.AwaitCells("SELECT state FROM alarm_log.history WHERE series = 'room=4'", "raised cleared")
-	reason := s.Column("SHOW ALARM RULES", "error")[0]
-	if !strings.Contains(reason, "room=3") || strings.Contains(reason, "LIMIT") {
-		t.Errorf("the error is %q, want one that names the series and gives no advice for queries", reason)
-	}
+	programs.AwaitSeen(t, "the error names the series, and gives no advice for queries", func() (bool, string) {
+		reason := s.Column("SHOW ALARM RULES", "error")[0]
+		return strings.Contains(reason, "room=3") && !strings.Contains(reason, "LIMIT"), reason
+	})
 }

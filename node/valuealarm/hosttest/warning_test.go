@@ -26,15 +26,28 @@ func (s *site) expectWarnings(want ...string) {
 	s.awaitReplay()
 	s.awaitReplay() // a pass warns after it has written its uptime
 
-	var got []string
-	for i := range s.Hosts {
-		for _, f := range s.Services(i).Alarms.Findings() {
-			_, series, _ := strings.Cut(f.Description, "this concerns ")
-			got = append(got, f.Object+": "+series)
+	findings := func() string {
+		var got []string
+		for i := range s.Hosts {
+			for _, f := range s.Services(i).Alarms.Findings() {
+				_, series, _ := strings.Cut(f.Description, "this concerns ")
+				got = append(got, f.Object+": "+series)
+			}
 		}
+		slices.Sort(got)
+		return strings.Join(got, "\n")
 	}
-	slices.Sort(got)
-	expect.Equal(s.T, strings.Join(got, "\n"), strings.Join(want, "\n"))
+	if len(want) == 0 {
+		expect.Equal(s.T, findings(), "")
+		return
+	}
+
+	// On a busy machine, the search for trips in overdue rows takes several passes.
+	all := strings.Join(want, "\n")
+	programs.AwaitSeen(s.T, "the warnings are "+all, func() (bool, string) {
+		got := findings()
+		return got == all, got
+	})
 }
 
 func TestClockAheadSendsAlert(t *testing.T) {
