@@ -8,22 +8,18 @@ import (
 	"io"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file reads and writes the records of RFC 4180. It does not use encoding/csv, which converts
+// This file reads the records of RFC 4180. It does not use encoding/csv, which converts
 // CR LF inside quotes to LF, and does not distinguish an empty field from "".
 
 // Format is a dialect of CSV.
-type Format struct {
-	Delimiter    byte
-	DecimalComma bool // numbers are written as 1,5
-}
+type Format csvformat.Format
 
 // String describes f in messages and checkpoints.
-func (f Format) String() string {
-	return fmt.Sprintf("delimiter %q, decimal comma %t", f.Delimiter, f.DecimalComma)
-}
+func (f Format) String() string { return csvformat.Format(f).String() }
 
 // Field is one value of a record. NULL is an empty field without quotes.
 type Field struct {
@@ -33,22 +29,18 @@ type Field struct {
 	quoted bool // in the file that it was read from
 }
 
-// AppendRecord appends fields and a line feed to b.
+// AppendRecord appends fields and a line feed to b. It guards no text.
 func (f Format) AppendRecord(b []byte, fields []Field) []byte {
-	for i, field := range fields {
-		if i > 0 {
-			b = append(b, f.Delimiter)
-		}
-		switch s := field.Text; {
-		case field.Null:
-		case s == "", isNullWord(s), strings.ContainsAny(s, "\"\r\n"), strings.IndexByte(s, f.Delimiter) >= 0,
-			strings.HasPrefix(s, ByteOrderMark):
-			b = append(append(append(b, '"'), strings.ReplaceAll(s, `"`, `""`)...), '"')
-		default:
-			b = append(b, s...)
+	w := csvformat.Writer{Format: csvformat.Format{Delimiter: f.Delimiter, RawText: true}, Bytes: b}
+	for _, field := range fields {
+		if field.Null {
+			w.Null()
+		} else {
+			w.Text(field.Text)
 		}
 	}
-	return append(b, '\n')
+	w.EndRecord()
+	return w.Bytes
 }
 
 func isNullWord(s string) bool { return strings.EqualFold(s, "null") }

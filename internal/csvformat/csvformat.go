@@ -1,0 +1,134 @@
+// Package csvformat writes CSV (RFC 4180) for tnode export, tnode sql and GET /rest/csv. It does not use
+// encoding/csv, which cannot distinguish NULL from an empty text.
+//
+// A spreadsheet runs a cell such as =1+1 as a formula, even if the cell is in quotes. The writer
+// therefore guards such a text with an apostrophe, and Unguard is the exact inverse.
+package csvformat
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// Format is a dialect of CSV.
+type Format struct {
+	Delimiter    byte
+	DecimalComma bool // numbers are written as 1,5
+	RawText      bool // texts are not guarded
+}
+
+// String describes f in messages and checkpoints.
+func (f Format) String() string {
+	text := fmt.Sprintf("delimiter %q, decimal comma %t", f.Delimiter, f.DecimalComma)
+	if !f.RawText {
+		text += ", guarded text"
+	}
+	return text
+}
+
+// ParseDelimiter converts the value of an option. The error continues a sentence that begins with the
+// name of the option.
+func ParseDelimiter(name string) (byte, error) {
+	switch name {
+	case ",", ";", "|", "\t":
+		return name[0], nil
+	case "tab":
+		return '\t', nil
+	}
+	return 0, errors.New("must be ',', ';', '|' or 'tab'")
+}
+
+// needsGuard reports whether text begins like a formula, after any apostrophes and spaces. Skipping
+// apostrophes makes the guard reversible: '=1 is written with two. Some spreadsheets trim spaces.
+// The console's download repeats this rule in JavaScript.
+func needsGuard(text string) bool {
+	for i := range len(text) {
+		switch text[i] {
+		case '\'', ' ':
+		case '=', '+', '-', '@', '\t', '\r':
+			return true
+		default:
+			return false
+		}
+	}
+	return false
+}
+
+// Unguard returns the text for which Writer.Text writes cell, and whether that differs from cell. It
+// applies to the cells of a header too.
+func Unguard(cell string) (text string, changed bool) {
+	if strings.HasPrefix(cell, "'") && needsGuard(cell) {
+		return cell[1:], true
+	}
+	return cell, false
+}
+
+// Writer appends records to Bytes, one cell at a time. The caller may empty Bytes at any time.
+type Writer struct {
+	Format
+	Bytes   []byte
+	Guarded int64 // the number of texts that got an apostrophe
+
+	inRecord bool
+}
+
+// Null appends NULL, which is an empty cell without quotes.
+func (w *Writer) Null() { w.Plain("") }
+
+// Plain appends a cell that needs neither quotes nor a guard, such as a time or a boolean.
+func (w *Writer) Plain(cell string) {
+	if w.inRecord {
+		w.Bytes = append(w.Bytes, w.Delimiter)
+	}
+	w.inRecord = true
+	w.Bytes = append(w.Bytes, cell...)
+}
+
+// Number appends a number that is given with a decimal point. It is never guarded.
+func (w *Writer) Number(number string) {
+	point := -1
+	if w.DecimalComma {
+		point = strings.IndexByte(number, '.')
+	}
+	switch {
+	case point < 0:
+		w.Plain(number)
+	case w.Delimiter == ',':
+		w.Plain(`"` + number[:point] + "," + number[point+1:] + `"`)
+	default:
+		w.Plain(number)
+		w.Bytes[len(w.Bytes)-len(number)+point] = ','
+	}
+}
+
+// Text appends a text or the name of a column.
+func (w *Writer) Text(text string) {
+	if !w.RawText && needsGuard(text) {
+		w.Guarded++
+		text = "'" + text
+	}
+	if !w.needsQuotes(text) {
+		w.Plain(text)
+		return
+	}
+	w.Plain(`"`)
+	w.Bytes = append(append(w.Bytes, strings.ReplaceAll(text, `"`, `""`)...), '"')
+}
+
+// needsQuotes reports whether a reader would split or trim text, or take it for NULL or a byte order mark.
+func (w *Writer) needsQuotes(text string) bool {
+	for i := range len(text) {
+		if c := text[i]; c == w.Delimiter || c == '"' || c == '\r' || c == '\n' {
+			return true
+		}
+	}
+	looksNull := text == "" || len(text) == len("null") && strings.EqualFold(text, "null")
+	return looksNull || len(strings.TrimSpace(text)) < len(text) || strings.HasPrefix(text, "\ufeff")
+}
+
+// EndRecord appends a line feed.
+func (w *Writer) EndRecord() {
+	w.Bytes = append(w.Bytes, '\n')
+	w.inRecord = false
+}
