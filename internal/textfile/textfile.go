@@ -5,7 +5,8 @@
 package textfile
 
 import (
-	"bytes"
+	"bufio"
+	"errors"
 	"io"
 	"os"
 	"strings"
@@ -15,20 +16,19 @@ import (
 	"golang.org/x/text/transform"
 )
 
+// Mark is the byte order mark in UTF-8. A text has one before a later line if files were joined.
+const Mark = "\ufeff"
+
 // NewReader returns the text of r. Without a byte order mark, r has the encoding fallback. If that is
 // nil, the bytes pass unchanged, even if they are not valid UTF-8.
 //
 // Line ends are not converted, because CSV, SQL and line protocol must keep those between quotes.
 // Their parsers find the others with LineEnd.
 func NewReader(r io.Reader, fallback encoding.Encoding) io.Reader {
-	return transform.NewReader(r, decoder(fallback))
-}
-
-func decoder(fallback encoding.Encoding) transform.Transformer {
 	if fallback == nil {
 		fallback = encoding.Nop
 	}
-	return unicode.BOMOverride(fallback.NewDecoder())
+	return transform.NewReader(r, unicode.BOMOverride(fallback.NewDecoder()))
 }
 
 // LineEnd returns the length of the line end at the start of text: 2 for CR LF, 1 for LF or CR, and
@@ -54,9 +54,20 @@ func ReadAll(r io.Reader) (string, error) {
 
 // ReadFile is ReadAll for the file at path.
 func ReadFile(path string) (string, error) {
-	b, err := os.ReadFile(path)
+	f, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
-	return ReadAll(bytes.NewReader(b))
+	defer f.Close()
+	return ReadAll(f)
+}
+
+// FirstLine returns the first line of the text of r, without its end. It does not wait for further lines.
+func FirstLine(r io.Reader) (string, error) {
+	line, err := bufio.NewReader(NewReader(r, nil)).ReadString('\n')
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	line, _, _ = strings.Cut(lineFeeds.Replace(line), "\n")
+	return line, err
 }

@@ -40,3 +40,11 @@ func TestLineEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestFirstLineDoesNotWait(t *testing.T) {
+	for _, file := range []string{"key\n", "\ufeffkey\r\n", "key\rb\n", "\xff\xfek\x00e\x00y\x00\r\x00\n\x00"} {
+		if got, err := FirstLine(io.MultiReader(strings.NewReader(file), iotest.ErrReader(io.ErrNoProgress))); got != "key" || err != nil {
+			t.Errorf("%q: got %q and %v", file, got, err)
+		}
+	}
+}
