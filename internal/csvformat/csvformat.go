@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // Format is a dialect of CSV.
@@ -118,13 +120,16 @@ func (w *Writer) Text(text string) {
 
 // needsQuotes reports whether a reader would split or trim text, or take it for NULL or a byte order mark.
 func (w *Writer) needsQuotes(text string) bool {
-	for i := range len(text) {
-		if c := text[i]; c == w.Delimiter || c == '"' || c == '\r' || c == '\n' {
+	if text == "" {
+		return true
+	}
+	for _, c := range []byte(text) {
+		if c == w.Delimiter || c <= '"' && (c == '"' || c == '\r' || c == '\n') {
 			return true
 		}
 	}
-	looksNull := text == "" || len(text) == len("null") && strings.EqualFold(text, "null")
-	return looksNull || len(strings.TrimSpace(text)) < len(text) || strings.HasPrefix(text, "\ufeff")
+	looksNull := len(text) == len("null") && strings.EqualFold(text, "null")
+	return looksNull || len(strings.TrimSpace(text)) < len(text) || strings.HasPrefix(text, textfile.Mark)
 }
 
 // EndRecord appends a line feed.

@@ -48,3 +48,21 @@ func TestGuardIsReversible(t *testing.T) {
 		}
 	}
 }
+
+func TestValues(t *testing.T) {
+	for _, c := range []struct{ typeName, value, want string }{
+		{"TIMESTAMP", "2026-07-01T00:00:00.000+02:00", "2026-07-01 00:00:00"},
+		{"TIMESTAMP", "2026-07-01T00:00:10.000000500-05:00", "2026-07-01 00:00:10,000000500"},
+		{"TIMESTAMP", "2026-07-01T00:00:00.000Z", "2026-07-01 00:00:00"},
+		{"TINYINT UNSIGNED", "1", "1"},
+		{"DECIMAL(5,2)", "-1.50", "-1,50"},
+		{"DOUBLE", "-1.5e-7", "-1,5e-7"},
+		{"VARCHAR", "-1.5", "'-1.5"},
+		{"GEOMETRY", "01", `\x01`},
+	} {
+		w := Writer{Format: Format{Delimiter: ';', DecimalComma: true}}
+		if w.Value(KindOf(c.typeName, true), c.value); string(w.Bytes) != c.want {
+			t.Errorf("%+v: got %q", c, w.Bytes)
+		}
+	}
+}
