@@ -53,6 +53,9 @@ type Config struct {
 	// Import declares that the rows which the client writes are history. Alarms on values then do not warn of trips
 	// in them that are too late to be evaluated.
 	Import bool
+	// TimeZone is the IANA name of the zone for times without an offset, for calendar windows, and for the times
+	// in results. By default, statements use the cluster's zone, and results are in UTC.
+	TimeZone string
 	// Dial, if not nil, is used instead of TCP to connect to a host, for example through a local
 	// socket.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)

@@ -150,8 +150,8 @@ func (r *resultDecoder) beginRows(d *json.Decoder) error {
 // splitRows is a bufio.SplitFunc. A token is a row, an error object in place of a row, or the rest
 // of the input, starting at the bracket that closes the rows.
 func (r *resultDecoder) splitRows(data []byte, atEOF bool) (advance int, token []byte, err error) {
-	rest, hasComma := bytes.CutPrefix(bytes.TrimLeft(data, space), []byte(","))
-	rest = bytes.TrimLeft(rest, space)
+	rest, hasComma := bytes.CutPrefix(skipSpace(data), []byte(","))
+	rest = skipSpace(rest)
 	switch {
 	case len(rest) == 0, rest[0] == ']' && !atEOF:
 		return 0, nil, nil
@@ -212,8 +212,25 @@ func (r *resultDecoder) nextRow() (ok bool, err error) {
 	return err == nil, err
 }
 
-// space is the white space of JSON.
-const space = " \n\r\t"
+// skipSpace removes the white space of JSON from the start of b.
+func skipSpace(b []byte) []byte {
+	for len(b) > 0 && b[0] <= ' ' && (b[0] == ' ' || b[0] == '\n' || b[0] == '\r' || b[0] == '\t') {
+		b = b[1:]
+	}
+	return b
+}
+
+// plainText returns the length of a prefix of b that has no quote or backslash.
+func plainText(b []byte) int {
+	b = b[:min(len(b), 64)] // otherwise a long text would be searched again after each of its escapes
+	if quote := bytes.IndexByte(b, '"'); quote >= 0 {
+		b = b[:quote]
+	}
+	if escape := bytes.IndexByte(b, '\\'); escape >= 0 {
+		return escape
+	}
+	return len(b)
+}
 
 // scanner finds the end of a JSON value that arrives in chunks.
 type scanner struct {
@@ -239,6 +256,8 @@ func (s *scanner) scan(b []byte) (int, bool) {
 				if s.depth == 0 {
 					return i + 1, true
 				}
+			default:
+				i += plainText(b[i+1:])
 			}
 		case c == '"':
 			s.quoted = true
@@ -261,31 +280,42 @@ func (s *scanner) scan(b []byte) (int, bool) {
 }
 
 // appendCells parses row, a JSON array, and appends its elements to cells. An element is nil (NULL),
-// a bool, a json.Number, a string or any other decoded JSON value.
+// a bool, a json.Number, a string or any other decoded JSON value. The capacity of cells may hold the previous row.
 func appendCells(cells []any, row []byte) ([]any, error) {
 	if len(row) < 2 || row[0] != '[' {
 		return cells, errMalformedResponse
 	}
-	row = bytes.TrimLeft(row[1:len(row)-1], space)
+	row = skipSpace(row[1 : len(row)-1])
 	for len(row) > 0 {
 		var s scanner
 		end, _ := s.scan(row)
-		cell, err := parseCell(row[:end])
+		var above any
+		if len(cells) < cap(cells) {
+			above = cells[:len(cells)+1][len(cells)]
+		}
+		cell, err := parseCell(row[:end], above)
 		if err != nil {
 			return cells, err
 		}
 		cells = append(cells, cell)
-		row = bytes.TrimLeft(row[end:], ","+space)
+		row = skipSpace(row[end:])
+		for len(row) > 0 && row[0] == ',' {
+			row = skipSpace(row[1:])
+		}
 	}
 	return cells, nil
 }
 
-func parseCell(b []byte) (any, error) {
+// parseCell returns above if that is the same text. Tags repeat in many rows, and then need no allocation.
+func parseCell(b []byte, above any) (any, error) {
 	if len(b) == 0 {
 		return nil, errMalformedResponse
 	}
 	switch c := b[0]; {
 	case c == '"' && len(b) >= 2 && bytes.IndexByte(b, '\\') < 0:
+		if text, ok := above.(string); ok && text == string(b[1:len(b)-1]) {
+			return above, nil
+		}
 		return string(b[1 : len(b)-1]), nil
 	case c == '-' || '0' <= c && c <= '9':
 		return json.Number(b), nil

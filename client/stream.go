@@ -142,6 +142,10 @@ func (c *Client) startExchange(ctx context.Context, host, statement string, idle
 	if c.config.Database != "" {
 		path += "/" + url.PathEscape(c.config.Database)
 	}
+	if c.config.TimeZone != "" {
+		path += "?conn_tz=" + url.QueryEscape(c.config.TimeZone)
+	}
+
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		// net/http notices only in the background that a host has died. A statement that it sent
