@@ -29,10 +29,11 @@ type Runner interface {
 
 // Config holds the handler's options. It is immutable after New.
 type Config struct {
-	StrictStatus bool // map SQL errors to HTTP error statuses (httpCodeServerError); default false
+	Zone         *time.Location // of the times in CSV, unless a request names one; default UTC
+	StrictStatus bool           // map SQL errors to HTTP error statuses (httpCodeServerError); default false
 }
 
-// Handler serves /rest/sql and /rest/login.
+// Handler serves /rest/sql, /rest/csv and /rest/login.
 type Handler struct {
 	config Config
 	server *api.Server
@@ -45,6 +46,8 @@ func New(config Config, server *api.Server, auth *api.Authenticator, runner Runn
 	h := &Handler{config: config, server: server, auth: auth, runner: runner}
 	server.Handle("/rest/sql", http.HandlerFunc(h.serveSQL))
 	server.Handle("/rest/sql/", http.HandlerFunc(h.serveSQL))
+	server.Handle("/rest/csv", http.HandlerFunc(h.serveCSV))
+	server.Handle("/rest/csv/", http.HandlerFunc(h.serveCSV))
 	server.Handle("/rest/login/", http.HandlerFunc(h.serveLogin))
 	return h
 }
