@@ -3,10 +3,14 @@ package shell
 import (
 	"bufio"
 	"encoding/json"
+	"fmt"
 	"io"
+	"os"
 
-	"github.com/tarbitrator/tarbitrator/cli/csvfile"
+	"golang.org/x/term"
+
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
@@ -29,45 +33,63 @@ func (f Format) Valid() bool { return f == FormatTable || f == FormatVertical ||
 // dataOnly reports whether f omits messages such as row counts.
 func (f Format) dataOnly() bool { return f == FormatCSV || f == FormatJSON }
 
-// write streams rows to out, and returns their number and any write error. The caller must check
+// write streams rows to s.out, and returns their number and any write error. The caller must check
 // rows.Err.
-func (f Format) write(out io.Writer, rows *client.Stream) (count int, err error) {
-	if !f.dataOnly() {
-		return writeTable(out, rows, f == FormatVertical)
+func (s *Shell) write(format Format, rows *client.Stream) (count int, err error) {
+	if !format.dataOnly() {
+		return writeTable(s.out, rows, format == FormatVertical)
 	}
-	write := writeCSV
-	if f == FormatJSON {
-		write = writeJSON
+
+	write, csv := writeJSON, csvformat.Writer{Format: s.CSV}
+	if format == FormatCSV {
+		write = func(out io.Writer, rows *client.Stream) (int, error) {
+			return writeCSV(out, rows, &csv, s.config.TimeZone != "")
+		}
+		defer func() { fmt.Fprint(s.log, csvformat.GuardNote(csv.Guarded)) }()
 	}
-	if terminalWidth(out) > 0 {
-		return write(printable.NewWriter(out), rows)
+
+	// A serial console and some remote sessions are terminals without a size.
+	if file, ok := s.out.(*os.File); ok && term.IsTerminal(int(file.Fd())) {
+		return write(printable.NewWriter(s.out), rows)
 	}
-	buffered := bufio.NewWriterSize(out, 64<<10)
+	buffered := bufio.NewWriterSize(s.out, 64<<10)
 	if count, err = write(buffered, rows); err != nil {
 		return count, err
 	}
 	return count, buffered.Flush()
 }
 
-// writeCSV writes a header and the rows in the format that tnode import reads.
-func writeCSV(out io.Writer, rows *client.Stream) (count int, err error) {
-	format, columns := csvfile.Format{Delimiter: ','}, rows.Columns()
-	fields := make([]csvfile.Field, len(columns))
-	for i, c := range columns {
-		fields[i].Text = c.Name
+// writeCSV writes a header and the rows through csv, in the format that tnode import reads.
+func writeCSV(out io.Writer, rows *client.Stream, csv *csvformat.Writer, localTimes bool) (count int, err error) {
+	var kinds []csvformat.Kind
+	for _, c := range rows.Columns() {
+		kinds = append(kinds, csvformat.KindOf(c.Type, localTimes))
+		csv.Text(c.Name)
 	}
-	for b := []byte(nil); ; count++ {
-		b = format.AppendRecord(b[:0], fields)
-		if _, err := out.Write(b); err != nil || !rows.Next() {
+
+	for ; ; count++ {
+		csv.EndRecord()
+		if _, err := out.Write(csv.Bytes); err != nil {
 			return count, err
 		}
+		csv.Bytes = csv.Bytes[:0]
+		if !rows.Next() {
+			break
+		}
 		for i, cell := range rows.Row() {
-			fields[i] = csvfile.Field{Text: client.Text(cell), Null: cell == nil}
-			if t := columns[i].Type; t == "VARBINARY" || t == "GEOMETRY" {
-				fields[i].Text = `\x` + fields[i].Text
+			if cell == nil {
+				csv.Null()
+			} else {
+				csv.Value(kinds[i], client.Text(cell))
 			}
 		}
 	}
+
+	if rows.Err() != nil {
+		csv.MarkIncomplete()
+		_, err = out.Write(csv.Bytes)
+	}
+	return count, err
 }
 
 // writeJSON writes an array with one object on each line. It does not close the array of a truncated

@@ -15,12 +15,11 @@ import (
 	"strings"
 	"syscall"
 	"time"
-	"unicode/utf8"
 
-	"github.com/tarbitrator/tarbitrator/cli/csvfile"
 	"github.com/tarbitrator/tarbitrator/cli/edit"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -28,8 +27,9 @@ import (
 
 // A Shell runs statements from a prompt or a script.
 type Shell struct {
-	Format      Format // default FormatTable
-	HistoryFile string // if empty, the history is not saved
+	Format      Format           // default FormatTable
+	CSV         csvformat.Format // the dialect of FormatCSV; by default with commas
+	HistoryFile string           // if empty, the history is not saved
 
 	config client.Config
 	client *client.Client
@@ -44,28 +44,14 @@ func New(config client.Config, in *os.File, out io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Shell{Format: FormatTable, config: config, client: c, in: in, out: out, log: os.Stderr}, nil
-}
-
-// Execute runs the semicolon-separated statements in text and stops at the first error.
-func (s *Shell) Execute(ctx context.Context, text string) error {
-	for _, statement := range Split(strings.TrimPrefix(text, csvfile.ByteOrderMark)) {
-		if err := s.run(ctx, statement); err != nil {
-			return err
-		}
-	}
-	return nil
+	return &Shell{Format: FormatTable, CSV: csvformat.Format{Delimiter: ','}, config: config, client: c, in: in, out: out, log: os.Stderr}, nil
 }
 
 // Interact runs statements from a prompt until the input ends. If the input is not a terminal,
-// Interact reads all of it and runs it as a script.
+// Interact runs it as a script.
 func (s *Shell) Interact(ctx context.Context) error {
 	if info, err := s.in.Stat(); err == nil && info.Mode()&os.ModeCharDevice == 0 {
-		b, err := io.ReadAll(s.in)
-		if err != nil {
-			return fmt.Errorf("read statements: %w", err)
-		}
-		return s.Execute(ctx, string(b))
+		return s.ExecuteFile(ctx, "standard input", s.in)
 	}
 
 	rows, err := s.client.Query(ctx, "SELECT SERVER_VERSION()")
@@ -197,16 +183,9 @@ func hint(text string) string {
 	return "a semicolon ends the statement, Ctrl-C discards it"
 }
 
-// errNotUTF8 rejects input that is not UTF-8, which would be stored as unreadable text.
-var errNotUTF8 = errors.New("the statement is not valid UTF-8 and was not run: " +
-	"set the terminal and LANG to UTF-8, or convert the file (iconv)")
-
 // run executes one statement or help command and prints its result. After USE, or a change of the
 // user's own password, it updates s.config for the following statements.
 func (s *Shell) run(ctx context.Context, statement string) error {
-	if !utf8.ValidString(statement) {
-		return errNotUTF8
-	}
 	format := s.Format
 	if rest, ok := strings.CutSuffix(statement, verticalEnd); ok {
 		statement, format = rest, FormatVertical
@@ -262,7 +241,7 @@ func (s *Shell) print(rows *client.Stream, format Format, start time.Time) error
 		s.status("Query OK, %s affected (%.3f s)\n", screen.Count(client.Text(rows.Row()[0]), "row"), time.Since(start).Seconds())
 		return rows.Err()
 	}
-	count, err := format.write(s.out, rows)
+	count, err := s.write(format, rows)
 	if err := errors.Join(err, rows.Err()); err != nil {
 		return fmt.Errorf("the result is incomplete: %w", err)
 	}
@@ -277,67 +256,4 @@ func (s *Shell) reconnect() {
 		s.client.Close()
 		s.client = c
 	}
-}
-
-// verticalEnd ends a statement like a semicolon, and selects FormatVertical for it.
-const verticalEnd = `\G`
-
-// Split splits text at semicolons and after \G, outside quotes and comments. It omits statements that
-// are empty or contain only comments.
-func Split(text string) []string {
-	var statements []string
-	start, nonEmpty := 0, false
-	end := func(at int) {
-		if nonEmpty {
-			statements = append(statements, strings.TrimSpace(text[start:at]))
-		}
-		start, nonEmpty = at+1, false
-	}
-
-	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case c == ';':
-			end(i)
-		case strings.HasPrefix(text[i:], verticalEnd):
-			i++
-			end(i + 1)
-			start = i + 1
-		case c == '\'' || c == '"' || c == '`':
-			i, nonEmpty = closingQuote(text, i), true
-		case strings.HasPrefix(text[i:], "--"):
-			i = skip(text, i, "\n")
-		case strings.HasPrefix(text[i:], "/*"):
-			i = skip(text, i+2, "*/")
-			nonEmpty = nonEmpty || i == len(text) // let the host report the unclosed comment
-		case c > ' ':
-			nonEmpty = true
-		}
-	}
-	end(len(text))
-	return statements
-}
-
-// closingQuote returns the index of the quote that closes the one at i, or len(text) if there is none.
-func closingQuote(text string, i int) int {
-	for j := i + 1; j < len(text); j++ {
-		switch text[j] {
-		case '\\':
-			if text[i] != '`' {
-				j++
-			}
-		case text[i]:
-			return j
-		}
-	}
-	return len(text)
-}
-
-// skip finds the first occurrence of end at or after i and returns the index of its last byte, or
-// len(text) if there is none.
-func skip(text string, i int, end string) int {
-	at := strings.Index(text[i:], end)
-	if at < 0 {
-		return len(text)
-	}
-	return i + at + len(end) - 1
 }

@@ -245,6 +245,7 @@ func TestFormats(t *testing.T) {
 		script, want string
 	}{
 		{FormatCSV, "\ufeffUSE d; whole", "s,j\n\"\",\"{\"\"a\"\":18446744073709551615}\"\n\"a,b\",\n"},
+		{FormatCSV, "cut", "s,j\n\"\",\"{\"\"a\"\":18446744073709551615}\"\n\"a,b\",\n\"ERROR: the query has failed, so this file is incomplete\n"},
 		{FormatJSON, "whole", objects + "]\n"},
 		{FormatJSON, `whole\Gcut`, vertical + objects},
 		{FormatVertical, "cut", vertical},

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/shell"
 	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 )
 
 // This file defines the flags of tnode sql, tnode status and tnode demo. The packages cli/shell,
@@ -35,6 +36,13 @@ func sqlCommand() *cli.Command {
 				Usage:   "run the statements in `FILE` and exit; the first error stops them",
 			},
 			&cli.StringFlag{Name: "format", Value: string(shell.FormatTable), Usage: "`FORMAT` of results: table, vertical, csv or json"},
+			&cli.StringFlag{
+				Name:  "timezone",
+				Usage: "`ZONE`, such as Europe/Berlin, of results, days and times without an offset; csv then has times that spreadsheets read",
+			},
+			&cli.StringFlag{Name: "delimiter", Value: ",", Usage: "for csv: `CHARACTER` between fields: ',', ';', '|' or 'tab'"},
+			&cli.BoolFlag{Name: "decimal-comma", Usage: "for csv: write numbers as 1,5 instead of 1.5"},
+			&cli.BoolFlag{Name: "raw-text", Usage: "for csv: put no apostrophe before a text that a spreadsheet would run, such as =1+1"},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
 			staleFlag(),
 			&cli.StringFlag{
@@ -50,6 +58,10 @@ func sqlCommand() *cli.Command {
 				return err
 			}
 			config.Database, config.PingFirst = c.String("database"), true
+			config.TimeZone = c.String("timezone")
+			if _, err := time.LoadLocation(config.TimeZone); err != nil || config.TimeZone == "Local" {
+				return usage(c, fmt.Errorf("--timezone needs a name such as Europe/Berlin or UTC, not %q", config.TimeZone), false)
+			}
 			if c.IsSet("host") {
 				config.Unreachable = addressTakeoverTime
 			}
@@ -75,26 +87,47 @@ const historyFile = ".tnode_history"
 
 // runShell runs s on the input that the flags select.
 func runShell(c *cli.Context, s *shell.Shell) error {
-	s.Format = shell.Format(c.String("format"))
+	if err := readFormat(c, s); err != nil {
+		return usage(c, err, false)
+	}
+
 	switch {
-	case !s.Format.Valid():
-		return usage(c, errors.New("--format must be table, vertical, csv or json"), false)
 	case c.IsSet("statement") && c.IsSet("file"):
 		return usage(c, errors.New("-s and -f are mutually exclusive"), false)
 	case c.IsSet("statement"):
 		return withExitCode(s.Execute(c.Context, c.String("statement")))
 	case c.IsSet("file"):
-		script, err := os.ReadFile(c.String("file"))
+		script, err := os.Open(c.String("file"))
 		if err != nil {
 			return fmt.Errorf("read statements: %w", err)
 		}
-		return withExitCode(s.Execute(c.Context, string(script)))
+		defer script.Close()
+		return withExitCode(s.ExecuteFile(c.Context, script.Name(), script))
 	}
 
 	if home, err := os.UserHomeDir(); err == nil {
 		s.HistoryFile = filepath.Join(home, historyFile)
 	}
 	return withExitCode(s.Interact(c.Context))
+}
+
+// readFormat applies --format and the flags of CSV to s.
+func readFormat(c *cli.Context, s *shell.Shell) (err error) {
+	s.Format = shell.Format(c.String("format"))
+	if !s.Format.Valid() {
+		return errors.New("--format must be table, vertical, csv or json")
+	}
+	for _, name := range []string{"delimiter", "decimal-comma", "raw-text"} {
+		if c.IsSet(name) && s.Format != shell.FormatCSV {
+			return fmt.Errorf("--%s needs --format csv", name)
+		}
+	}
+
+	s.CSV.DecimalComma, s.CSV.RawText = c.Bool("decimal-comma"), c.Bool("raw-text")
+	if s.CSV.Delimiter, err = csvformat.ParseDelimiter(c.String("delimiter")); err != nil {
+		return fmt.Errorf("--delimiter %w", err)
+	}
+	return nil
 }
 
 // readReconnect parses --reconnect into r. Setting the flag enables reconnection.

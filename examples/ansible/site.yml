@@ -145,7 +145,7 @@
 
         - name: Create the account for Grafana
           command:
-            cmd: tnode sql --format csv
+            cmd: tnode sql --format csv --raw-text
             stdin: |
               SHOW GRANTS;
               CREATE USER IF NOT EXISTS grafana PASS {{ grafana_password | string | to_json(ensure_ascii=False) }};
