@@ -3,6 +3,8 @@ package csvfile
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -37,6 +40,7 @@ func Export(ctx context.Context, j Job, from, to time.Time) error {
 		return fmt.Errorf("the export is incomplete; the same command resumes it: %w", err)
 	}
 	fmt.Fprintf(j.Log, "Exported %s to %s.\n", screen.Count(e.out.Rows, "row"), j.Path)
+	fmt.Fprint(j.Log, csvformat.GuardNote(e.out.Guarded))
 	screen.WarnIfStale(j.Log, e.out.CompleteUntil)
 	return nil
 }
@@ -46,19 +50,24 @@ type exporter struct {
 	Job
 	schema
 	out        *output
-	items      []string // of the SELECT
-	cells      [][2]int // for each column, the indexes in a row of the first and the last of its selectItems
-	width      int      // of a row
-	hasStar    bool     // the items begin with all columns, in their order
-	conditions []string // the time range
-	fields     []Field  // the header, and then the current row
+	items      []string         // of the SELECT
+	cells      [][2]int         // for each column, the indexes in a row of the first and the last of its exportItems
+	width      int              // of a row
+	hasStar    bool             // the items begin with all columns, in their order
+	conditions []string         // the time range
+	csv        csvformat.Writer // its Bytes become out.pending
+
+	// The last cell of each VARCHAR column, and its decoded text. A tag repeats in all rows of its table.
+	lastHex, lastText []string
 }
 
 func newExporter(j Job, s schema, from, to time.Time) *exporter {
-	e := &exporter{Job: j, schema: s}
+	e := &exporter{Job: j, schema: s, csv: csvformat.Writer{Format: csvformat.Format(j.Format)}}
+	e.lastHex, e.lastText = make([]string, len(s.columns)), make([]string, len(s.columns))
+
 	named := 0
 	for _, c := range s.columns {
-		named += len(selectItems(c))
+		named += len(exportItems(c))
 	}
 	if named-1 > sql.NarrowColumns { // the key needs one item. A select list cannot name more, but * may yield them
 		e.hasStar, e.width = true, len(s.columns)
@@ -69,7 +78,7 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 	}
 
 	for i, c := range s.columns {
-		items := selectItems(c)
+		items := exportItems(c)
 		if i == s.key {
 			items = items[:1] // the timestamp of a row always has a year of four digits
 		}
@@ -78,7 +87,6 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 		if len(items) > 1 {
 			e.cells[i][1] = e.addItem(items[1], i)
 		}
-		e.fields = append(e.fields, Field{Text: c.Name})
 	}
 
 	if !from.IsZero() {
@@ -88,6 +96,21 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 		e.conditions = append(e.conditions, e.keyName()+" < "+quoteText(to.UTC().Format(time.RFC3339Nano)))
 	}
 	return e
+}
+
+// exportItems returns the one or two expressions from which appendCell computes the value of c. A
+// plain column is not always enough, because results are sent as JSON.
+func exportItems(c sql.Column) []string {
+	switch name := quoteName(c.Name); c.Type {
+	case sql.TypeVarchar: // may be invalid UTF-8; the extra byte shows whether CAST has truncated a value
+		return []string{fmt.Sprintf("CAST(%s AS VARBINARY(%d))", name, min(c.Length+1, maxVarcharBytes))}
+	case sql.TypeTimestamp: // may be outside the years of RFC 3339
+		return []string{name, fmt.Sprintf("CAST(%s AS BIGINT)", name)}
+	case sql.TypeJSON: // decoding loses the order of keys, and confuses null with NULL
+		return []string{name, fmt.Sprintf("CAST(%s AS VARCHAR(%d))", name, c.Length)}
+	default:
+		return []string{name}
+	}
 }
 
 // addItem selects an expression of a column, and returns its index in a row.
@@ -117,7 +140,10 @@ func (e *exporter) keyName() string { return quoteName(e.columns[e.key].Name) }
 // run queries the remaining rows until one result is complete.
 func (e *exporter) run(ctx context.Context) (err error) {
 	if e.out.OutputBytes == 0 {
-		e.out.pending = e.Format.AppendRecord(nil, e.fields)
+		for _, c := range e.columns {
+			e.csv.Text(c.Name)
+		}
+		e.endRecord()
 	}
 	if e.out.Began.IsZero() {
 		if e.out.Began, err = e.fetchNow(ctx); err != nil {
@@ -195,16 +221,68 @@ func (e *exporter) appendRow(cells []any) (err error) {
 	if len(cells) != e.width {
 		return fmt.Errorf("the host sent a row of %d values, expected %d", len(cells), e.width)
 	}
+	e.csv.Bytes = e.out.pending
 	for i, at := range e.cells {
-		if e.fields[i], err = e.Format.exportField(e.columns[i], []any{cells[at[0]], cells[at[1]]}); err != nil {
+		if err := e.appendCell(i, cells[at[0]], cells[at[1]]); err != nil {
 			return err
 		}
 	}
-	e.out.pending = e.Format.AppendRecord(e.out.pending, e.fields)
+	e.endRecord()
+
 	e.out.Rows++
-	e.out.LastTime = e.fields[e.key].Text
+	e.out.LastTime = client.Text(cells[e.cells[e.key][0]])
 	if e.super {
-		e.out.LastTable = e.fields[0].Text
+		e.out.LastTable = client.Text(cells[0])
 	}
+	return nil
+}
+
+// endRecord passes a complete record to the output.
+func (e *exporter) endRecord() {
+	e.csv.EndRecord()
+	e.out.pending = e.csv.Bytes
+	e.out.Guarded += e.csv.Guarded
+	e.csv.Guarded = 0
+}
+
+// appendCell writes the value of a column without loss. first and last are the results of its exportItems.
+func (e *exporter) appendCell(column int, first, last any) error {
+	text := client.Text(last)
+	firstText, isString := first.(string)
+	_, isNumber := first.(json.Number)
+	switch t := e.columns[column].Type; {
+	case last == nil:
+		e.csv.Null()
+	case t == sql.TypeVarchar:
+		return e.appendVarchar(column, text)
+	case t == sql.TypeJSON && (isString || isNumber): // CAST converts these
+		b, err := json.Marshal(first)
+		e.csv.Text(string(b))
+		return err
+	case t == sql.TypeTimestamp && strings.IndexByte(firstText, '-') == len("2006"):
+		e.csv.Value(csvformat.Time, firstText)
+	case t.Binary():
+		e.csv.Value(csvformat.Binary, text)
+	case t == sql.TypeNChar, t == sql.TypeJSON:
+		e.csv.Text(text)
+	default:
+		e.csv.Number(text)
+	}
+	return nil
+}
+
+// appendVarchar writes a text that arrives in hexadecimal.
+func (e *exporter) appendVarchar(column int, encoded string) error {
+	if encoded != e.lastHex[column] {
+		if c := &e.columns[column]; hex.DecodedLen(len(encoded)) > c.Length {
+			return fmt.Errorf("column %q was widened: use --restart", c.Name)
+		}
+		text, err := hex.DecodeString(encoded)
+		if err != nil {
+			return err
+		}
+		e.lastHex[column], e.lastText[column] = encoded, string(text)
+	}
+	e.csv.Text(e.lastText[column])
 	return nil
 }

@@ -42,6 +42,7 @@ type checkpoint struct {
 	Offset, Lines, Rejected int64  // import: the bytes and lines consumed, and the records rejected
 	LastTable, LastTime     string // export: the last row written
 
+	Guarded       int64     `json:",omitzero"` // export: the texts that got an apostrophe
 	Began         time.Time `json:",omitzero"` // export: the cluster's time before the first query
 	CompleteUntil time.Time `json:",omitzero"` // export: zero unless a host without a master has sent a part
 }
