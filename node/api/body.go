@@ -1,18 +1,21 @@
 package api
 
 import (
+	"bytes"
 	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
 	"math/bits"
 	"net/http"
+	"strings"
 	"sync"
 
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // This file reads request bodies into pooled buffers. A buffer is charged to its account in a
@@ -68,6 +71,7 @@ type Body struct {
 }
 
 // ReadBody reads the body of a request by an account, and decompresses it (gzip, Snappy or zstd).
+// SQL and line protocol may be files that a person has saved, so it converts them to UTF-8 if they have a byte order mark.
 // The account is empty if the request is not authenticated. The caller must release the body.
 // ReadBody returns ErrBodyTooLong, ErrBody, ErrOverloaded, or ErrAuthFailed if the login was revoked meanwhile.
 func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
@@ -76,7 +80,15 @@ func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
 
 // ReadBodyUpTo is like ReadBody, but with its own size limit in bytes.
 func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Body, error) {
-	return s.readBody(r, account, r.Header.Get("Content-Encoding"), limit)
+	b, err := s.readBody(r, account, r.Header.Get("Content-Encoding"), limit)
+	if err != nil || !isLineProtocol(r) && !strings.HasPrefix(r.URL.Path, "/rest/sql") {
+		return b, err
+	}
+	if err := b.decodeText(int(limit)); err != nil {
+		b.Release()
+		return nil, err
+	}
+	return b, nil
 }
 
 func (s *Server) readBody(r *http.Request, account, encoding string, limit int64) (*Body, error) {
@@ -265,6 +277,17 @@ func (b *Body) grow(capacity int) bool {
 	b.Release()
 	b.buffer = next
 	return true
+}
+
+// decodeText replaces the body by its text, of at most limit bytes.
+func (b *Body) decodeText(limit int) error {
+	if file := b.Bytes(); len(file) == 0 || file[0] < textfile.Mark[0] {
+		return nil // no mark begins with a lower byte, so the batches of programs are not copied
+	}
+	file := *b
+	defer file.Release()
+	b.buffer = nil
+	return b.fill(textfile.NewReader(bytes.NewReader(file.Bytes()), nil), len(file.Bytes()), limit)
 }
 
 // Bytes returns the body. It is valid until Release.
