@@ -1,14 +1,15 @@
 package node
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/settings"
 )
@@ -19,9 +20,9 @@ import (
 // ParseConfig parses and validates the configuration file at path, whose content is r. It also
 // returns the parser's warnings.
 func ParseConfig(path string, r io.Reader) (conf.Config, []string, error) {
-	var text strings.Builder
-	config, warnings, err := conf.Parse(path, io.TeeReader(r, &text))
-	config.FileText = text.String()
+	var file bytes.Buffer
+	config, warnings, err := conf.Parse(path, io.TeeReader(r, &file))
+	config.FileText, _ = textfile.ReadAll(&file) // a buffer cannot fail
 	if _, err := os.Stat(filepath.Join(filepath.Dir(path), conf.RebuildMarker)); err == nil {
 		config.AwaitsRebuild = true
 	}

@@ -135,8 +135,16 @@ func (h Host) Examine(ctx context.Context) []Finding {
 			}
 		}
 	}
-	return slices.Concat(checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
+	return slices.Concat(checkUnits(h.Config), checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
 		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
+}
+
+// checkUnits reports the durations and sizes without a unit in the configuration file.
+func checkUnits(config conf.Config) (list []Finding) {
+	for _, line := range conf.MissingUnits(config.FileText) {
+		list = append(list, warning("settings", "add the unit in the configuration file", "%s", line))
+	}
+	return list
 }
 
 // checkNetwork checks the ports of this host and the connections to the other machines.

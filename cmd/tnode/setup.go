@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -92,8 +93,8 @@ func openDraft(c *cli.Context) (*draft, error) {
 
 	d := &draft{path: path, files: map[string][]byte{}}
 	err = d.asOwner(func() error {
-		text, err := os.ReadFile(path)
-		d.text = cmp.Or(string(text), conf.File())
+		text, err := textfile.ReadFile(path)
+		d.text = cmp.Or(text, conf.File())
 		return err
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -124,6 +124,14 @@ func (c Config) With(k ClusterKey, value string) (Config, error) {
 	return c, nil
 }
 
+// CheckUnit returns an error if value, a new value for k, needs a unit. k must be InFile.
+func (k ClusterKey) CheckUnit(value string) error {
+	if field := k.bind(new(Config)); field.lacksUnit(value) {
+		return fmt.Errorf("%s: %s needs one of the units ms, s, m, h or d, such as %[2]s%s", k.Name, value, unitNames[field.unit])
+	}
+	return nil
+}
+
 // ClusterValues returns the cluster settings that the configuration file sets, by name.
 func (c Config) ClusterValues() map[string]string {
 	values, defaults := map[string]string{}, Default()

@@ -219,7 +219,10 @@ func manual() string {
 	var b strings.Builder
 	b.WriteString("# Configuration\n\n<!-- From internal/conf/keys.go, by: go test ./internal/conf -run Manual -golden -->\n\n" +
 		"This page lists the configuration keys of a data host.\n" +
-		"`tnode` reads `/etc/tnode/tnode.cfg` when it starts. Each line has a key and its value.\n" +
+		"`tnode` reads `/etc/tnode/tnode.cfg` when it starts. Each line has a key and its value, without `=`.\n" +
+		"Write a duration with `ms`, `s`, `m`, `h` or `d`, and a size with `KiB`, `MiB`, `GiB` or `TiB`. " +
+		"For a bare number in the file, `tnode start -C` and `tnode doctor` say what it means, and ask for the unit; a new cluster setting is refused. " +
+		"0 needs no unit, and neither do TDengine's keys `offlineThreshold` and `balanceInterval` (seconds), `maxRetryWaitTime` (milliseconds) and `keep` (days).\n" +
 		"`tnode init` writes the file, and `tnode start -C` prints the effective configuration.\n" +
 		"A [cluster setting](../guides/operate/maintenance.md#change-a-cluster-setting) is set once for all hosts, and the stored value overrides the file.\n" +
 		"For the settings of the arbitrator, run `tarbitrator --help`.\n" +

@@ -25,6 +25,7 @@ type key struct {
 	port         int    // default port of an endpoint
 	scope        string // "both" if clients read the key too; empty means "server"
 	shared       bool   // see Config.Shared
+	tdengine     bool   // a duration that TDengine defines as a bare number, so it needs no unit
 	doc          string
 }
 
@@ -91,7 +92,8 @@ func keysOf(c *Config) []key {
 		{name: "numOfMnodes", field: &c.NumOfMnodes, defaultValue: "3", min: 1, max: 3,
 			doc: "maximum number of metadata replicas; limited by the number of hosts, and rounded up to an even number with two sites"},
 		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline,
-			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
+			tdengine: true,
+			doc:      "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
 		{name: "clusterName", field: &c.ClusterName, kind: kindClusterName,
 			doc: "name of a new cluster; read only by the host that bootstraps it; ALTER CLUSTER NAME names an existing cluster"},
 		{name: "labels", field: &c.Labels, kind: kindLabels,
@@ -100,6 +102,7 @@ func keysOf(c *Config) []key {
 		{name: "balance", field: &c.Balance, defaultValue: "1", max: 1,
 			doc: "1: with three or more data hosts, replicas and masters are balanced automatically"},
 		{name: "balanceInterval", field: &c.BalanceInterval, defaultValue: "300", unit: time.Second, min: 1, max: 30_000,
+			tdengine: true,
 			doc: "base interval for balancing: it starts after 2 intervals of imbalance, " +
 				"averages writes over 6, and leaves a moved replica in place for 12"},
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
@@ -125,7 +128,8 @@ func keysOf(c *Config) []key {
 		{name: "scrubInterval", field: &c.ScrubInterval, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "the pause between scrubs, which verify all files at 4 MiB/s, and between comparisons of the replicas; 0 means never"},
 		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, defaultValue: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
-			doc: "how long a statement waits for a master before it fails"},
+			tdengine: true,
+			doc:      "how long a statement waits for a master before it fails"},
 		{name: "queryTimeout", field: &c.QueryTimeout, defaultValue: "900", unit: time.Second, max: 7 * 24 * 3600,
 			doc: "how long a query may run, not counting the time that its client takes to read the result; 0 means no limit"},
 		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,

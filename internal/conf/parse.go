@@ -1,12 +1,14 @@
 package conf
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // This file parses and edits the lines of a configuration file. keys.go lists the keys, and
@@ -20,28 +22,31 @@ const (
 
 // Parse reads a configuration from r. name identifies the file in error messages. The returned error
 // joins the errors of all invalid lines, each with its line number. If all lines are valid, it is
-// the result of Check. Each warning describes a line that has no effect.
+// the result of Check. Each warning describes a line that has no effect, or that lacks a unit.
 //
 // A line holds a key and a value, separated by white space. A value in double quotes may contain
 // white space. A # at the start of a word begins a comment.
 func Parse(name string, r io.Reader) (config Config, warnings []string, err error) {
 	p := parser{name: name, config: Default(), lines: map[string]int{}}
 	limited := &io.LimitedReader{R: r, N: maxBytes + 1}
-	scanner := bufio.NewScanner(limited)
-	scanner.Buffer(nil, maxLine)
-	for scanner.Scan() {
-		p.line++
-		p.read(scanner.Text())
+	text, err := textfile.ReadAll(limited)
+	if err != nil {
+		return p.config, nil, fmt.Errorf("read %s: %w", name, err)
 	}
-	switch err := scanner.Err(); {
-	case errors.Is(err, bufio.ErrTooLong):
+
+	for line := range strings.Lines(text) {
 		p.line++
-		p.fail("the line is longer than %d bytes", maxLine)
-	case err != nil:
-		return p.config, p.warnings, fmt.Errorf("read %s: %w", name, err)
-	case limited.N == 0:
+		if len(line) > maxLine {
+			p.fail("the line is longer than %d bytes", maxLine)
+			return p.config, p.warnings, errors.Join(p.errs...)
+		}
+		p.readLine(strings.TrimSuffix(line, "\n"))
+	}
+	if limited.N == 0 {
 		p.fail("the file is larger than %d bytes", maxBytes)
 	}
+
+	p.warnings = append(p.warnings, MissingUnits(text)...)
 	if len(p.errs) == 0 {
 		if err := p.config.Check(); err != nil {
 			p.errs = append(p.errs, fmt.Errorf("%s: %w", name, err))
@@ -64,9 +69,22 @@ func (p *parser) fail(format string, args ...any) {
 	p.errs = append(p.errs, fmt.Errorf("%s:%d: %w", p.name, p.line, fmt.Errorf(format, args...)))
 }
 
+// assignment matches a line in the syntax of other programs: replica = 2, or replica: 2.
+var assignment = regexp.MustCompile(`^\s*(\w+)(?:\s*(=)|(:))`)
+
+// readLine is like read, but names a sign between the key and the value if the line is invalid.
+func (p *parser) readLine(line string) {
+	line = strings.TrimPrefix(line, textfile.Mark) // of a file that was appended
+	before := len(p.errs)
+	p.read(line)
+	if m := assignment.FindStringSubmatch(line); m != nil && len(p.errs) > before {
+		p.errs = p.errs[:before]
+		p.fail("remove the %q after %s: only white space separates a key from its value", m[2]+m[3], clip(m[1]))
+	}
+}
+
 // read parses one line and applies it to p.config.
 func (p *parser) read(line string) {
-	line = strings.TrimPrefix(line, "\ufeff")
 	fields, err := split(line)
 	if err != nil {
 		p.fail("%w", err)
@@ -121,6 +139,22 @@ func (p *parser) read(line string) {
 
 	// Record the line even if its value was invalid, so that a second line with this key is reported too.
 	p.lines[folded] = p.line
+}
+
+// MissingUnits describes each line of a configuration file whose duration or size needs a unit.
+// Such a line is valid, so that no host stops because of it.
+func MissingUnits(file string) (warnings []string) {
+	for i, line := range strings.Split(file, "\n") {
+		fields, _ := split(line) // Parse reports the error
+		if len(fields) != 2 {
+			continue
+		}
+		if k := findKey(new(Config), strings.ToLower(fields[0])); k != nil && k.lacksUnit(fields[1]) && k.set(fields[1]) == nil {
+			warnings = append(warnings, fmt.Sprintf("line %d: %s %s has no unit, and means %s: write that, or the unit that you intend",
+				i+1, k.name, fields[1], k.get()))
+		}
+	}
+	return warnings
 }
 
 // split splits a line into words and stops at a comment. A word in double quotes may contain white

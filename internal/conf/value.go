@@ -90,6 +90,13 @@ func (k *key) setInt(field any, value string) error {
 	return nil
 }
 
+// lacksUnit reports whether value is a bare number that a reader could take for another duration or size.
+func (k *key) lacksUnit(value string) bool {
+	_, isSize := k.field.(*uint64)
+	n, err := strconv.ParseInt(value, 10, 64)
+	return (isSize || k.unit != 0) && !k.tdengine && err == nil && n != 0
+}
+
 // get formats the key's field so that set can parse it.
 func (k *key) get() string {
 	switch field := k.field.(type) {

@@ -100,6 +100,7 @@ func TestKeysDiffer(t *testing.T) {
 	s.set(b, "electionTimeout", "600")
 	s.awaitFinding(b, "critical", "a different enrolment key")
 	s.awaitFinding(b, "warning", "different values for electionTimeout")
+	s.awaitFinding(b, "warning", "electionTimeout 600 has no unit")
 
 	s.must(os.Chmod(enrol, 0o644))
 	s.awaitFinding(a, "critical", "is accessible to other users")
