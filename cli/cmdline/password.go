@@ -8,16 +8,18 @@ import (
 	"strings"
 
 	"golang.org/x/term"
+
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // ReadPasswordFile returns the first line of a file.
 func ReadPasswordFile(path string) (string, error) {
-	b, err := os.ReadFile(path)
+	text, err := textfile.ReadFile(path)
 	if err != nil {
 		return "", fmt.Errorf("read password: %w", err)
 	}
-	line, _, _ := strings.Cut(string(b), "\n")
-	return strings.TrimSuffix(line, "\r"), nil
+	line, _, _ := strings.Cut(text, "\n")
+	return line, nil
 }
 
 // AskPassword reads a line from the terminal without echo. If ctx ends, as it does on Ctrl-C, it

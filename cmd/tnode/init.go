@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 )
 
@@ -124,14 +125,13 @@ func (d *draft) readEnrolKey(c *cli.Context) error {
 	if c.String("enrol-key") != "-" {
 		return nil
 	}
-	input := bufio.NewScanner(os.Stdin)
-	input.Scan() // without a line, the key is empty
-	if _, err := conf.ParseKey(input.Text()); err != nil {
+	key, _ := textfile.FirstLine(os.Stdin) // after an error, the key is invalid
+	if _, err := conf.ParseKey(key); err != nil {
 		return usage(c, errors.New("--enrol-key: expected the key that tarbitrator key prints, on standard input"), false)
 	}
 
 	path := filepath.Join(filepath.Dir(d.path), "enrol.key")
-	d.files[path] = []byte(input.Text() + "\n")
+	d.files[path] = []byte(key + "\n")
 	return c.Set("enrol-key", path)
 }
 

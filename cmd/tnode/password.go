@@ -1,12 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -17,6 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/tarbitrator/tarbitrator/cli/cmdline"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
@@ -79,11 +78,11 @@ func printGeneratedPassword(c *cli.Context) error {
 // newPassword prompts for a password twice. If standard input is not a terminal, it reads one line.
 func newPassword(ctx context.Context, name string) (string, error) {
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		line, err := bufio.NewReader(os.Stdin).ReadString('\n')
-		if err != nil && !errors.Is(err, io.EOF) {
+		line, err := textfile.FirstLine(os.Stdin)
+		if err != nil {
 			return "", fmt.Errorf("read new password: %w", err)
 		}
-		return strings.TrimRight(line, "\r\n"), nil
+		return line, nil
 	}
 
 	first, err := cmdline.AskPassword(ctx, "New password for "+name+": ")

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 func settingsCommand() *cli.Command {
@@ -78,11 +79,13 @@ func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (
 	case strings.EqualFold(value, "default"):
 		value = ""
 	case value == "-":
-		input := bufio.NewScanner(os.Stdin)
-		if !input.Scan() {
+		input := bufio.NewReader(os.Stdin)
+		if _, err := input.Peek(1); err != nil {
 			return errors.New("read the value: expected one line on standard input")
 		}
-		value = input.Text()
+		if value, err = textfile.FirstLine(input); err != nil {
+			return fmt.Errorf("read the value: %w", err)
+		}
 	case key.Access == conf.Secret:
 		return usage(c, errors.New("other users could see a secret in an argument: pass -, and the value on standard input"), false)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/sites"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // This file defines the flags of tnode switchover, tnode placement and tnode drill. Package
@@ -62,11 +63,11 @@ func placementCommand() *cli.Command {
 				if c.NArg() != 1 {
 					return usage(c, errors.New("expected one file"), false)
 				}
-				json, err := os.ReadFile(c.Args().First())
+				json, err := textfile.ReadFile(c.Args().First())
 				if err != nil {
 					return fmt.Errorf("read placement: %w", err)
 				}
-				return t.ApplyPlacement(c.Context, string(json))
+				return t.ApplyPlacement(c.Context, json)
 			}),
 		}},
 	}

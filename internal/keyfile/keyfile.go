@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // Bytes is the length of a key.
@@ -53,8 +54,8 @@ func ReadCA(path string) (*certs.CA, error) {
 func readPrivate(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if credPath := credentialPath(path); errors.Is(err, fs.ErrPermission) && credPath != "" {
-		if b, err := os.ReadFile(credPath); err == nil {
-			return b, nil
+		if text, err := textfile.ReadFile(credPath); err == nil {
+			return []byte(text), nil
 		}
 	}
 	if errors.Is(err, fs.ErrPermission) {
@@ -74,11 +75,11 @@ func readPrivate(path string) ([]byte, error) {
 			"if another user may have read it, create a new key", path, info.Mode().Perm(), path)
 	}
 
-	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
+	text, err := textfile.ReadAll(io.LimitReader(f, maxFileBytes))
 	if err != nil {
 		return nil, fmt.Errorf("read key file: %w", err)
 	}
-	return b, nil
+	return []byte(text), nil
 }
 
 // Secrets holds the keys that a data host's configuration refers to. An unset key is zero.

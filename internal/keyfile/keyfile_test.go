@@ -36,6 +36,8 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 		wantErr string // empty if Read must succeed
 	}{
 		"hexadecimal":       {hex + "\n", 0o600, ""},
+		"saved on Windows":  {"\ufeff" + hex + "\r\n", 0o600, ""},
+		"UTF-16":            {"\xff\xfe" + strings.Repeat("0\x00f\x00", Bytes), 0o600, ""},
 		"readable by all":   {hex, 0o644, "chmod 600"},
 		"readable by group": {hex, 0o640, "chmod 600"},
 		"too short":         {hex[2:], 0o600, "32-byte key"},
