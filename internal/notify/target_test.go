@@ -205,7 +205,7 @@ func TestTeamsGetsACard(t *testing.T) {
 
 	m := testMessage(Duty{Self: "dnode 1"}, "v < 5 & [manual](http://evil)", "")
 	card := "message application/vnd.microsoft.card.adaptive AdaptiveCard" +
-		"|test: alerts from dnode 1|v < 5 & [manual] (http://evil)|Since " + m.Since.Format(time.RFC3339) + ". Sent by dnode 1."
+		"|test: alerts from dnode 1|v < 5 & [manual] (http:\u200b//evil)|Since " + m.Since.Format(time.RFC3339) + ". Sent by dnode 1."
 	for path, want := range map[string]string{
 		"/powerautomate/automations/direct/workflows/0f3a/triggers/manual/paths/invoke?api-version=1&sig=x": card,
 		"/workflows/0f3a/triggers/manual/paths/invoke/":                                                     card,

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -30,6 +31,24 @@ var rejectionStatuses = []int{
 
 // slackEscaper disables Slack's markup for links and mentions. Alert texts may quote other machines.
 var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
+
+// invisible is a space without width. It ends a word for a chat service, but not for the reader.
+const invisible = "\u200b"
+
+var (
+	// linkBreaker disables the links of Markdown, and those that a service makes of a bare URL.
+	linkBreaker = strings.NewReplacer("](", "] (", "://", ":"+invisible+"//")
+	// liveWord matches the start of a mention or of an address without a scheme. It spares mail addresses,
+	// except those in which Discord would find a mention.
+	liveWord = regexp.MustCompile(`(?i)(?:^|[^a-z0-9])@+|@(?:everyone|here)|\bwww\.`)
+)
+
+// plainChat disables the mentions and links in text, which may quote the tags and values of any sender.
+func plainChat(text string) string {
+	return liveWord.ReplaceAllStringFunc(linkBreaker.Replace(text), wordBreaker.Replace)
+}
+
+var wordBreaker = strings.NewReplacer("@", "@"+invisible, ".", invisible+".")
 
 // teamsPath is in the path of every workflow of Microsoft Teams. A workflow accepts any JSON, but shows only Adaptive Cards.
 const teamsPath = "/triggers/manual/paths/invoke"
@@ -77,8 +96,6 @@ type jsonObject map[string]any
 
 // adaptiveCard returns an attachment that shows text. Each line gets its own block, because Teams ignores single line breaks.
 func adaptiveCard(text string) jsonObject {
-	text = strings.ReplaceAll(text, "](", "] (") // a tag's value must not become a Markdown link with a false label
-
 	var blocks []jsonObject
 	for line := range strings.SplitSeq(text, "\n") {
 		if line != "" {
@@ -90,13 +107,19 @@ func adaptiveCard(text string) jsonObject {
 }
 
 // chatText returns m as escaped text of at most maxChatBytes bytes.
-func chatText(m message) string { return slackEscaper.Replace(m.fitted(maxChatBytes).String()) }
+func chatText(m message) string { return m.fitted(maxChatBytes).escaped() }
+
+// escaped returns m as text for a chat service. Only the links to the console stay live.
+func (m message) escaped() string {
+	m.Subject, m.Description, m.Action = plainChat(m.Subject), plainChat(m.Description), plainChat(m.Action)
+	return slackEscaper.Replace(m.String())
+}
 
 // fitted returns a form of m whose escaped text has at most maxBytes bytes. It shortens the longest parts first, and omits
 // a link that does not fit.
 func (m message) fitted(maxBytes int) message {
 	part := m
-	for limit := maxBytes; len(slackEscaper.Replace(part.String())) > maxBytes && limit > 0; limit = limit * 15 / 16 {
+	for limit := maxBytes; len(part.escaped()) > maxBytes && limit > 0; limit = limit * 15 / 16 {
 		part.Subject, part.Description, part.Action = elide(m.Subject, limit), elide(m.Description, limit), elide(m.Action, limit)
 		if len(m.Trend) > limit {
 			part.Trend = ""
