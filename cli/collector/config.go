@@ -49,7 +49,7 @@ func (cfg config) render() (string, error) { return render(cfg.Program, cfg) }
 // render executes the template with the given name.
 func render(name string, data any) (string, error) {
 	funcs := template.FuncMap{
-		"quote": strconv.Quote, "list": tomlList, "restartAdvice": restartAdvice,
+		"quote": strconv.Quote, "list": tomlList, "literal": withoutVariables, "restartAdvice": restartAdvice,
 		"report": func() string { return reportName },
 	}
 	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")
@@ -69,6 +69,10 @@ func restartAdvice(prefix string) string {
 		prefix + `  printf '[Service]\nRestart=always\nRuntimeMaxSec=10min\n' | ` +
 		`install -D -m 644 /dev/stdin /etc/systemd/system/telegraf.service.d/tnode.conf && systemctl daemon-reload`
 }
+
+// withoutVariables escapes the dollar signs in quoted TOML. Telegraf replaces ${NAME} by a variable of its
+// environment before it parses the file.
+func withoutVariables(quoted string) string { return strings.ReplaceAll(quoted, "$", `\u0024`) }
 
 func tomlList(texts []string) string {
 	quoted := make([]string, len(texts))

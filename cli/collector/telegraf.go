@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/pelletier/go-toml/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // This file reads a configuration of Telegraf, and replaces the collector's outputs in it.
@@ -64,7 +66,8 @@ type telegrafFile struct {
 }
 
 func parseTelegrafFile(text string) (f telegrafFile, _ error) {
-	f.sections = splitSections(strings.ReplaceAll(strings.TrimPrefix(text, "\uFEFF"), "\r\n", "\n"))
+	text, _ = textfile.ReadAll(strings.NewReader(text)) // a string cannot fail
+	f.sections = splitSections(text)
 
 	var found []outputs
 	for _, s := range f.sections {

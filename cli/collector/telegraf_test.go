@@ -170,3 +170,29 @@ func FuzzTelegrafFile(plain *testing.F) {
 		}
 	})
 }
+
+func TestSubscriptionSurvivesRenewal(t *testing.T) {
+	const topic = "$share/${USER}/#"
+	for _, omitsTopic := range []bool{false, true} {
+		mqtt := Subscription{
+			Broker: "mqtt://${USER}:1883", Topic: topic, Measurement: "m",
+			Tags: []string{"${USER}"}, NoTopicTag: omitsTopic, TimeKey: "$time", TimeFormat: "${USER}",
+		}
+		text, err := config{
+			Options: Options{Account: "a", Database: "d", Program: "mqtt", MQTT: mqtt}, Password: "p", URLs: []string{"http://a:6041"},
+		}.render()
+		if err == nil {
+			text, err = renewed(t, text)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if strings.Contains(strings.ReplaceAll(text, "${MQTT_", ""), "$") || !strings.Contains(settingsOf(t, text), topic) {
+			t.Errorf("Telegraf would not read the user's texts as they are:\n%s", text)
+		}
+		if strings.Contains(text, `topic_tag = ""`) != omitsTopic {
+			t.Errorf("with NoTopicTag %t:\n%s", omitsTopic, text)
+		}
+	}
+}
