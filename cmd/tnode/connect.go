@@ -122,7 +122,15 @@ func connectionConfig(c *cli.Context) (client.Config, error) {
 func readPassword(c *cli.Context, name string, ask bool, prompt, fallback string) (string, error) {
 	switch {
 	case c.IsSet(name + "-file"):
-		return cmdline.ReadPasswordFile(c.String(name + "-file"))
+		path := c.String(name + "-file")
+		password, err := cmdline.ReadPasswordFile(path)
+		switch {
+		case err == nil && password == "":
+			err = fmt.Errorf("read password: the first line of %s is empty", path)
+		case strings.TrimSpace(password) != password: // a password may have spaces, but echo on Windows adds one
+			fmt.Fprintf(c.App.ErrWriter, "The password in %s begins or ends with white space, which counts as a part of it.\n", path)
+		}
+		return password, err
 	case ask:
 		password, err := cmdline.AskPassword(c.Context, prompt)
 		if err != nil {

@@ -143,6 +143,7 @@ func testSavedFiles(t *testing.T, host string, c *client.Client) {
 
 		script := file("-- steps\nSELECT 1;\n\n\nSELECT 3;\nSELEC 4;\n")
 		expectExit(t, 1, "(line 6, column 1)", []string{"sql", "-h", host, "--password-file", file("taosdata\n\n"), "-f", script})
+		expectExit(t, 1, "white space", []string{"sql", "-h", host, "-u", "nobody", "--password-file", file("secret \n"), "-s", "SELECT 1"})
 		expectExit(t, 0, "", []string{"placement", "apply", "-h", host, file("{\n}\n")})
 		expectExit(t, 0, "dropGrace 7 has no unit", []string{"start", "-C", "-c", file("# undo\ndropGrace 7\nlogDir /tmp\ndataDir " + t.TempDir())})
 	}
