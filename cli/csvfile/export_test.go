@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestExportedRows(t *testing.T) {
@@ -34,4 +35,18 @@ func TestExportedRows(t *testing.T) {
 	if err := e.appendRow([]any{"t", ts, nil, "616263"}); err == nil {
 		t.Error("the value of a widened column was truncated")
 	}
+}
+
+// Whatever a host sends, a cell is written or refused.
+func FuzzExportedCell(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("VARCHAR", "3d31")
+	f.Add("TIMESTAMP", "2026-03-01T08:00:00.000Z")
+	f.Fuzz(func(t *testing.T, typeName, text string) {
+		c, _ := parseColumn([]any{"c", typeName, "100", ""})
+		e := newExporter(Job{}, newSchema([]sql.Column{c}, nil), time.Time{}, time.Time{})
+		if err := e.appendCell(0, text, text); err == nil && text != "" && len(e.csv.Bytes) == 0 {
+			t.Errorf("%s %q became NULL", typeName, text)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestSavedScripts(t *testing.T) {
@@ -101,4 +102,19 @@ func TestScriptIsNotHeldInMemory(t *testing.T) {
 	if err != nil || count != 200 {
 		t.Errorf("got %v after %d statements", err, count)
 	}
+}
+
+func FuzzScript(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("-- a\rb /* ; */ ';\\'';\ufeffc (line 2, column 3)\\G `d")
+	f.Fuzz(func(t *testing.T, script string) {
+		cause := errors.New(script)
+		err := eachStatement("f", strings.NewReader(script), func(string) error { return cause })
+		if err != nil && !strings.HasPrefix(err.Error(), "f:") {
+			t.Errorf("got %v", err)
+		}
+		if statements := Split(script); slices.Contains(statements, ";") || (err == nil) != (len(statements) == 0) {
+			t.Errorf("got %q and %v", statements, err)
+		}
+	})
 }

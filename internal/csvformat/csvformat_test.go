@@ -5,6 +5,8 @@ import (
 	"encoding/csv"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestWriter(t *testing.T) {
@@ -65,4 +67,27 @@ func TestValues(t *testing.T) {
 			t.Errorf("%+v: got %q", c, w.Bytes)
 		}
 	}
+}
+
+func FuzzText(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add(";", "' =1;\"a\"")
+	f.Add("tab", "\t-1")
+	f.Fuzz(func(t *testing.T, name, text string) {
+		delimiter, err := ParseDelimiter(name)
+		if err != nil || strings.Contains(text, "\r\n") { // encoding/csv converts that
+			return
+		}
+		w := Writer{Format: Format{Delimiter: delimiter}}
+		w.Text(text)
+		r := csv.NewReader(bytes.NewReader(w.Bytes))
+		r.Comma = rune(delimiter)
+		record, err := r.Read()
+		if err != nil || len(record) != 1 {
+			t.Fatalf("%q: got %q and %v", w.Bytes, record, err)
+		}
+		if got, _ := Unguard(record[0]); got != text {
+			t.Errorf("%q is read as %q", text, got)
+		}
+	})
 }
