@@ -24,7 +24,7 @@ const maxStatementBytes = 8 << 20
 
 var (
 	// errNotUTF8 rejects input that would be stored as unreadable text.
-	errNotUTF8 = errors.New("the statement is not valid UTF-8 and was not run: " +
+	errNotUTF8 = errors.New("the statement is not valid UTF-8: " +
 		"set the terminal and LANG to UTF-8, or convert the file (iconv)")
 	errLongStatement = fmt.Errorf("the statement is longer than %d MiB: check its quotes and its semicolon", maxStatementBytes>>20)
 )
@@ -235,7 +235,8 @@ func (r *scriptReader) take(quoted bool) (c byte) {
 		r.err = errLongStatement
 		return 0
 	}
-	if c, r.err = r.in.ReadByte(); r.err != nil {
+	c, r.err = r.in.ReadByte()
+	if r.err != nil {
 		return 0
 	}
 

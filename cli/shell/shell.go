@@ -44,7 +44,8 @@ func New(config client.Config, in *os.File, out io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Shell{Format: FormatTable, CSV: csvformat.Format{Delimiter: ','}, config: config, client: c, in: in, out: out, log: os.Stderr}, nil
+	commas := csvformat.Format{Delimiter: ','}
+	return &Shell{Format: FormatTable, CSV: commas, config: config, client: c, in: in, out: out, log: os.Stderr}, nil
 }
 
 // Interact runs statements from a prompt until the input ends. If the input is not a terminal,

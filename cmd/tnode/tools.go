@@ -38,7 +38,7 @@ func sqlCommand() *cli.Command {
 			&cli.StringFlag{Name: "format", Value: string(shell.FormatTable), Usage: "`FORMAT` of results: table, vertical, csv or json"},
 			&cli.StringFlag{
 				Name:  "timezone",
-				Usage: "`ZONE`, such as Europe/Berlin, of results, days and times without an offset; csv then has times that spreadsheets read",
+				Usage: "`ZONE`, such as Europe/Berlin, of results, days and times without an offset; csv then omits the offset",
 			},
 			&cli.StringFlag{Name: "delimiter", Value: ",", Usage: "for csv: `CHARACTER` between fields: ',', ';', '|' or 'tab'"},
 			&cli.BoolFlag{Name: "decimal-comma", Usage: "for csv: write numbers as 1,5 instead of 1.5"},

@@ -130,7 +130,7 @@ func (h *Handler) runCSV(w http.ResponseWriter, r *http.Request, database string
 		return err
 	}
 	if _, isSelect := parsed.(*sql.Select); !isSelect {
-		return sql.UnsupportedUse("a statement other than SELECT in /rest/csv", "post it to /rest/sql")
+		return &sql.Error{Code: errcode.NotSupported, Text: "/rest/csv runs no statement other than SELECT: post it to /rest/sql"}
 	}
 
 	session.Database, session.Zone = database, p.zone
