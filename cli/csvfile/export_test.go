@@ -1,0 +1,52 @@
+package csvfile
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+)
+
+func TestExportedRows(t *testing.T) {
+	s := newSchema(
+		[]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeDouble}},
+		[]sql.Column{{Name: "k", Type: sql.TypeVarchar, Length: 2}})
+	job := Job{}
+	job.Format.Delimiter = ','
+	e := newExporter(job, s, time.Time{}, time.Time{})
+	e.out = &output{}
+
+	const ts = "2026-07-01T00:00:00.000Z"
+	for _, tag := range []any{"3d31", "3d31", nil, "", "6120"} {
+		if err := e.appendRow([]any{"-K1", ts, json.Number("-1.5"), tag}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const start = "'-K1," + ts + ",-1.5,"
+	want := start + "'=1\n" + start + "'=1\n" + start + "\n" + start + "\"\"\n" + start + "\"a \"\n"
+	if got := string(e.out.pending); got != want || e.out.Guarded != 7 {
+		t.Errorf("got %d guarded texts in\n%s", e.out.Guarded, got)
+	}
+	if e.out.LastTable != "-K1" || e.out.LastTime != ts {
+		t.Errorf("the export would resume after %q and %q", e.out.LastTable, e.out.LastTime)
+	}
+	if err := e.appendRow([]any{"t", ts, nil, "616263"}); err == nil {
+		t.Error("the value of a widened column was truncated")
+	}
+}
+
+// Whatever a host sends, a cell is written or refused.
+func FuzzExportedCell(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("VARCHAR", "3d31")
+	f.Add("TIMESTAMP", "2026-03-01T08:00:00.000Z")
+	f.Fuzz(func(t *testing.T, typeName, text string) {
+		c, _ := parseColumn([]any{"c", typeName, "100", ""})
+		e := newExporter(Job{}, newSchema([]sql.Column{c}, nil), time.Time{}, time.Time{})
+		if err := e.appendCell(0, text, text); err == nil && text != "" && len(e.csv.Bytes) == 0 {
+			t.Errorf("%s %q became NULL", typeName, text)
+		}
+	})
+}
