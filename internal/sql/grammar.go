@@ -115,7 +115,7 @@ var Grammar = []Topic{{
   [OWNER user] [TIMEZONE 'zone']
   INTO {[db.]stable | db.*} [SUBTABLE(CONCAT('prefix', tbname [, 'suffix']))]
   AS SELECT _wstart, aggregate [AS name], ... FROM {[db.]stable | db.*}
-  [WHERE condition] PARTITION BY tbname INTERVAL(duration [, offset])`,
+  [WHERE condition] PARTITION BY tbname INTERVAL(duration [, {offset | 'hh:mm'}])`,
 	Text: "Keeps a super table, the target, equal to the result of the query. " +
 		"A window is written once it has closed; MAX_DELAY 1m also writes the open window every minute. " +
 		"The target is created if necessary, with the tags of the source. " +
@@ -124,7 +124,7 @@ var Grammar = []Topic{{
 		"In AVG(*), HELD_AVG(*, limit), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) and LAST(*), " +
 		"the star stands for each field that the function accepts. " +
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. " +
-		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. " +
+		"TIMEZONE applies to shifts and to windows of days or longer, and defaults to that of the connection. " +
 		"Late and corrected rows always count, so WATERMARK and DELETE_MARK are refused, and FROZEN BEFORE is ignored. " +
 		"See tnode help data/rollups.",
 	Examples: []string{
@@ -191,7 +191,7 @@ var Grammar = []Topic{{
 	Unsupported: []string{"SELECT * FROM p1 WHERE flow > (SELECT AVG(flow) FROM p1)"},
 }, {
 	Name: "Windows",
-	Syntax: `INTERVAL(duration [, {offset | AUTO}]) [SLIDING(duration)]
+	Syntax: `INTERVAL(duration [, {offset | 'hh:mm' | AUTO}]) [SLIDING(duration)]
   [FILL({NONE | NULL | NULL_F | PREV | NEXT | LINEAR
     | {VALUE | VALUE_F}, value, ...})]
 SESSION(column, duration)
@@ -201,6 +201,8 @@ COUNT_WINDOW(rows [, step])`,
 	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
 		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. " +
 		"Windows of days follow the local clock, and no two of them have the same start, even where summer time skips an hour. " +
+		"Shifts follow it too: INTERVAL(8h, '06:00') starts at 06:00, 14:00 and 22:00, and a night may have 7 or 9 hours. " +
+		"A shift has 2, 3, 4, 6, 8, 12 or 24 hours. Other windows of hours follow UTC. " +
 		"FILL adds the empty windows, and needs a start and an end time in WHERE; " +
 		"without PARTITION BY, NULL_F and VALUE_F do so even if the whole range is empty. " +
 		"PREV, NEXT and VALUE also replace a NULL in a window that has rows. " +
@@ -209,6 +211,7 @@ COUNT_WINDOW(rows [, step])`,
 	Examples: []string{
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
 		"SELECT _wstart, AVG(flow) FROM p1 INTERVAL(10m) SLIDING(5m)",
+		"SELECT _wstart, AVG(flow) FROM p1 INTERVAL(8h, '06:00')",
 		"SELECT AVG(flow) FROM p1 WHERE ts BETWEEN NOW - 1h AND NOW\n  INTERVAL(10m) FILL(PREV)",
 		"SELECT _wstart, _wend, COUNT(*) FROM p1 SESSION(ts, 5m)",
 	},
@@ -220,6 +223,7 @@ COUNT_WINDOW(rows [, step])`,
   {RANGE(time) | RANGE(from, to) EVERY(duration)}
   FILL({NONE | NULL | PREV | NEXT | NEAR | LINEAR | VALUE, value, ...})`,
 	Text: "Returns values at the given instants, which are in the column _irowts. " +
+		"EVERY in days or weeks keeps the local time of the first instant when the clocks change; EVERY(24h) does not. " +
 		"FILL determines the value at an instant that has no row.",
 	Examples: []string{"SELECT INTERP(flow) FROM p1 RANGE(NOW - 1h, NOW) EVERY(10m) FILL(PREV)"},
 }, {
@@ -282,6 +286,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
 		"Months and years follow the calendar of the connection's time zone. " +
+		"So do days and weeks from a constant that is the start of a day: TODAY() - 1d is the start of yesterday, " +
+		"even if that had 23 or 25 hours. In NOW - 1d and ts - 1d, a day has 24 hours. " +
 		"Except in DELETE, the other durations also count as numbers in the precision of the database. " +
 		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. " +
 		"LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. " +

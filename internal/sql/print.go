@@ -120,6 +120,9 @@ func (l *Literal) print(b []byte) []byte {
 }
 
 func (d Duration) print(b []byte) []byte {
+	if d.Unit == UnitClock {
+		return fmt.Appendf(b, "'%02d:%02d'", d.N/60, d.N%60)
+	}
 	b = strconv.AppendInt(b, d.N, 10)
 	if d.Unit == UnitTicks {
 		return b

@@ -18,6 +18,9 @@ import (
 type TimeContext struct {
 	Now  time.Time
 	Zone *time.Location // never nil
+	// FixedDays makes Add count every day as 24 hours. It applies to the fragments of a query, in which the
+	// coordinator has evaluated the other days. So leaders of any release agree with it on the time range.
+	FixedDays bool
 }
 
 // ParseTime parses s and returns a timestamp in precision p.
@@ -255,7 +258,10 @@ func (tc TimeContext) Time(e Expr, p Precision) (int64, error) {
 }
 
 // Add adds d to the timestamp base, or subtracts d if minus is set. base and the result are in
-// precision p. Months and years follow the calendar of tc's zone. Overflow is an error.
+// precision p. Overflow is an error.
+//
+// Months and years follow the calendar of tc's zone. So do days and weeks if base is the start of a day: the
+// result is then the start of a day, although a day may have 23 or 25 hours.
 func (tc TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int64, error) {
 	signed := d
 	if minus {
@@ -266,11 +272,34 @@ func (tc TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int6
 		from := p.Time(base).In(tc.Zone)
 		ticks = (addMonths(from, int(months)).Unix() - from.Unix()) * int64(time.Second/p.Unit())
 	}
+	if days, ok := signed.Days(); ok && !tc.FixedDays {
+		if from := p.Time(base).In(tc.Zone); startsDay(from) {
+			ticks = (AddDays(from, days).Unix() - from.Unix()) * int64(time.Second/p.Unit())
+		}
+	}
+
 	sum := base + ticks
 	if (sum > base) != (ticks > 0) && ticks != 0 { // the sum has wrapped around
 		return 0, errorf(errcode.OutOfRange, "Value out of range: timestamp %d shifted by %s", base, d)
 	}
 	return sum, nil
+}
+
+// startsDay reports whether t is the first instant of a day in its zone.
+func startsDay(t time.Time) bool {
+	year, month, day := t.Date()
+	return t.Equal(date(year, month, day, 0, 0, 0, 0, t.Location()))
+}
+
+// AddDays returns the time of day of t, some days later in its zone. The start of a day yields the start
+// of a day, even where the clocks skip midnight. Skipped and repeated times follow FirstInstant.
+func AddDays(t time.Time, days int64) time.Time {
+	year, month, day := t.Date()
+	wall := time.Date(year, month, day+int(days), 0, 0, 0, 0, time.UTC)
+	if !startsDay(t) {
+		wall = time.Date(year, month, day+int(days), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), time.UTC)
+	}
+	return FirstInstant(wall, t.Location())
 }
 
 // addMonths keeps the time of day and the day of the month. If the target month is too
@@ -286,12 +315,16 @@ func addMonths(t time.Time, months int) time.Time {
 // or longer follow the calendar of a time zone. The zero value means that no duration was given.
 type Duration struct {
 	N    int64
-	Unit byte // one of b u a s m h d w n y, from nanosecond to year, or UnitTicks
+	Unit byte // one of b u a s m h d w n y, from nanosecond to year, UnitTicks or UnitClock
 }
 
 // UnitTicks is the unit of a bare number in a window clause, as in INTERVAL(1000). It stands for the
 // precision of the database, so only Duration.Ticks can convert it.
 const UnitTicks = 't'
+
+// UnitClock is the unit of a time of day, as in INTERVAL(8h, '06:00'). N counts the minutes since midnight on
+// the local clock. Only the offset of a window has it.
+const UnitClock = 'c'
 
 // fixedUnits lists the units of fixed length, from fine to coarse.
 const fixedUnits = "buasmhdw"
@@ -299,7 +332,7 @@ const fixedUnits = "buasmhdw"
 // unitLengths holds the length of each unit. It is zero for months and years.
 var unitLengths = [256]time.Duration{
 	'b': time.Nanosecond, 'u': time.Microsecond, 'a': time.Millisecond, 's': time.Second,
-	'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour,
+	'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour, UnitClock: time.Minute,
 }
 
 func isUnit(b byte) bool { return strings.IndexByte("buasmhdwny", b|0x20) >= 0 }
@@ -312,6 +345,17 @@ func (d Duration) IsZero() bool { return d.Unit == 0 }
 func (d Duration) Fixed() (time.Duration, bool) {
 	length := unitLengths[d.Unit]
 	return time.Duration(d.N) * length, length != 0
+}
+
+// Days returns the length of d in days. It returns false unless the unit is days or weeks.
+func (d Duration) Days() (int64, bool) {
+	switch d.Unit {
+	case 'd':
+		return d.N, true
+	case 'w':
+		return 7 * d.N, true
+	}
+	return 0, false
 }
 
 // Months returns the length of d in months. It returns false unless the unit is months or years.

@@ -137,6 +137,30 @@ func (s *Select) Tables() []TableName {
 	return tables
 }
 
+// Selects calls visit for s, and then for the queries in its FROM and its UNION, at any depth.
+func (s *Select) Selects(visit func(*Select)) {
+	visit(s)
+	for _, from := range s.From.Leaves() {
+		if from.Query != nil {
+			from.Query.Selects(visit)
+		}
+	}
+	for _, u := range s.Unions {
+		u.Query.Selects(visit)
+	}
+}
+
+// Leaves returns the tables and subqueries that s joins, or s itself. s may be nil.
+func (s *Source) Leaves() []*Source {
+	switch {
+	case s == nil:
+		return nil
+	case s.Join != nil:
+		return append(s.Join.Left.Leaves(), s.Join.Right.Leaves()...)
+	}
+	return []*Source{s}
+}
+
 // Exprs calls visit for the expression of each clause of s and of its subqueries. Some may be nil.
 func (s *Select) Exprs(visit func(Expr)) {
 	for _, item := range s.Items {

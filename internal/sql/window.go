@@ -38,7 +38,7 @@ func (p *parser) interval() *Window {
 	if p.acceptSymbol(",") {
 		w.AutoOffset = p.accept("auto")
 		if !w.AutoOffset {
-			w.Offset = p.windowDuration()
+			w.Offset = p.windowOffset()
 		}
 	}
 	p.expectSymbol(")")
@@ -57,6 +57,30 @@ func (p *parser) interval() *Window {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: FILL(NEAR) applies only to INTERP"))
 	}
 	return w
+}
+
+// windowOffset parses the offset of INTERVAL: a duration, or a time of day such as '06:00'.
+func (p *parser) windowOffset() Duration {
+	if p.tok.kind != text || !strings.Contains(p.tok.text, ":") {
+		return p.windowDuration()
+	}
+	written := p.stringLit()
+	sc := timeScanner{rest: written}
+	hour, minute := sc.number(1, 2), 0
+	if sc.accept(":") {
+		minute = sc.number(2, 2)
+	}
+	sc.accept(":00")
+	if sc.bad || sc.rest != "" || hour > 23 || minute > 59 {
+		p.fail(errorf(errcode.IntervalOffset, "Value out of range: INTERVAL: '%s' is not a time of day such as '06:00'", clip(written)))
+	}
+	return Duration{N: int64(60*hour + minute), Unit: UnitClock}
+}
+
+// HasShifts reports whether s or one of its subqueries has windows that start at a time of day.
+func (s *Select) HasShifts() (found bool) {
+	s.Selects(func(q *Select) { found = found || q.Window != nil && q.Window.Offset.Unit == UnitClock })
+	return found
 }
 
 // session parses the arguments of SESSION.

@@ -235,7 +235,7 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 		p, err := catalogPage(ctx, m, v, env, r)
 		return p, causeOr(ctx, err)
 	}
-	env.Precision = v.Precision()
+	env.Precision, env.Time.FixedDays = v.Precision(), true
 	return RetryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
 }
 

@@ -9,8 +9,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
@@ -162,6 +164,12 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
 
+	if selectOf(s.parsed).HasShifts() {
+		if err := s.RequireLevel(ctx, level.Seventh); err != nil {
+			return nil, err
+		}
+	}
+
 	s.horizons = &horizons{oneScan: len(names) == 1}
 	tables := map[sql.TableName]*plan.Table{}
 	for _, name := range names {
@@ -196,6 +204,18 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		root = exec.Explain(root, q.Analyze)
 	}
 	return root, err
+}
+
+// RequireLevel returns an error if some host is too old for a feature.
+func (e *Engine) RequireLevel(ctx context.Context, needed level.Level) error {
+	if e.cluster.View().Level.Has(needed) {
+		return nil
+	}
+	view, err := e.cluster.Refresh(ctx)
+	if err != nil || view.Level.Has(needed) {
+		return err
+	}
+	return mnode.RejectLevel(needed, view.Level).Error()
 }
 
 // lookUp returns a table of the query, and the precision of its timestamps.

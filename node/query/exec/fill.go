@@ -183,10 +183,36 @@ type Interpolation struct {
 	Keys, Inputs    []int
 	Time            int
 	From, To, Every int64 // the instants; To is inclusive
+	// Calendar, if set, returns instant n, which is From + n*Every except for changes of the clocks.
+	Calendar func(n int64) int64
 	// NotNull lists inputs. A row with NULL in one of them only shows that its partition exists.
 	NotNull []int
 	// Required, if set, returns the keys of one partition, which is filled if the input is empty.
 	Required *Node
+}
+
+// instant returns instant n. Instant 0 is From.
+func (p *Interpolation) instant(n int64) int64 {
+	if p.Calendar == nil || n == 0 {
+		return p.From + n*p.Every
+	}
+	return p.Calendar(n)
+}
+
+// lastUntil returns the number of the last instant that is not after ts. ts must not be before From.
+func (p *Interpolation) lastUntil(ts int64) uint64 {
+	n := uint64(ts-p.From) / uint64(p.Every)
+	if p.Calendar == nil || n >= maxFilledRows {
+		return n
+	}
+	for n > 0 && p.instant(int64(n)) > ts {
+		n--
+	}
+	// The first comparison ends the loop at an overflow.
+	for next := p.instant(int64(n) + 1); next >= p.instant(int64(n)) && next <= ts; next = p.instant(int64(n) + 1) {
+		n++
+	}
+	return n
 }
 
 // InterpColumns follow the keys in the output of Interp.
@@ -199,7 +225,7 @@ var InterpColumns = []sql.Column{
 // the fill mode needs does not exist. The input must be sorted by the keys and then by time. The
 // output has the keys, InterpColumns and the values.
 func Interp(in *Node, spec *Interpolation) (*Node, error) {
-	steps := uint64(spec.To-spec.From) / uint64(spec.Every)
+	steps := spec.lastUntil(spec.To)
 	if steps >= maxFilledRows {
 		return nil, tooManyFilledRows("instants")
 	}
@@ -320,9 +346,12 @@ func (p *interpolator) add(b *Batch, from, to int, begins bool) error {
 func (p *interpolator) emitUntil(before, after rowRef) error {
 	beforeTime, afterTime := before.value(p.Time).Int, after.value(p.Time).Int
 	for ; p.done < p.count; p.done++ {
-		ts := p.From + p.done*p.Every
+		ts := p.instant(p.done)
 		if after.exists() && ts > afterTime {
 			break
+		}
+		if p.done > 0 && ts == p.instant(p.done-1) { // the zone has skipped a whole day
+			continue
 		}
 
 		exact, nearest := after.exists() && ts == afterTime, after
@@ -335,7 +364,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 				p.done = p.count
 				break
 			}
-			p.done += (afterTime - ts - 1) / p.Every
+			p.done = int64(p.lastUntil(afterTime - 1))
 			continue
 		}
 

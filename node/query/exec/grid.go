@@ -13,7 +13,7 @@ import (
 
 // Grid is the set of time windows of an INTERVAL clause. Windows are numbered, and window 0 starts
 // at the Unix epoch plus the offset. A window is a range [start, end) of timestamps. Windows of days
-// or larger units follow the calendar of the session's time zone.
+// or larger units follow the calendar of the session's time zone. So do shifts, whose offset is a time of day.
 //
 // With SLIDING, windows overlap. Their bounds then divide time into panes, so that all rows of a pane
 // are in the same windows. Leaders aggregate by pane, and the coordinator merges panes into windows:
@@ -40,6 +40,12 @@ func outOfRange(code sql.Code, format string, args ...any) error {
 // NewGrid returns the windows of w. from is the start of the query's time range, at which a window
 // starts if the offset is AUTO.
 func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
+	isShift := w.Offset.Unit == sql.UnitClock
+	if isShift && !fitsShifts(w) {
+		return nil, outOfRange(errcode.IntervalOffset,
+			"windows that start at %s need an INTERVAL of 2h, 3h, 4h, 6h, 8h, 12h or 1d, and SLIDING must be one of these too", w.Offset)
+	}
+
 	auto := w.AutoOffset && from != math.MinInt64
 	if months, ok := w.Width.Months(); ok {
 		slides := !w.Sliding.IsZero() && w.Sliding != w.Width
@@ -62,14 +68,14 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 	switch {
 	case g.width <= 0:
 		return nil, outOfRange(errcode.IntervalWidth, "INTERVAL of %s is finer than the database's precision", w.Width)
-	case g.offset >= g.width:
+	case g.offset >= g.width && !isShift:
 		return nil, outOfRange(errcode.IntervalOffset, "the offset %s must be shorter than INTERVAL(%s)", w.Offset, w.Width)
 	case g.step <= 0 || g.step > g.width || g.width/g.step > MaxOverlap:
 		return nil, outOfRange(errcode.SlidingStep, "SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it",
 			w.Sliding, MaxOverlap, w.Width)
 	}
 
-	if w.Width.Unit == 'd' || w.Width.Unit == 'w' {
+	if _, inDays := w.Width.Days(); inDays || isShift {
 		// A position is a wall-clock time, in which all days are equally long.
 		g.instant = func(wall int64) int64 { return p.Of(sql.FirstInstant(p.Time(wall), zone)) }
 		g.position = func(ts int64) int64 {
@@ -83,6 +89,15 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 		g.offset = from % g.step
 	}
 	return g, nil
+}
+
+// fitsShifts reports whether the windows of w repeat each day, and are longer than a change of the clocks.
+func fitsShifts(w *sql.Window) bool {
+	fits := func(d sql.Duration) bool {
+		length, _ := d.Fixed()
+		return length > time.Hour && length%time.Hour == 0 && 24*time.Hour%length == 0
+	}
+	return fits(w.Width) && (w.Sliding.IsZero() || fits(w.Sliding))
 }
 
 // monthGrid returns a grid whose positions are months, counted from January 1970.

@@ -81,6 +81,7 @@ func sortKey(column int, o sql.Order) exec.SortKey {
 
 // gather returns the operator that runs a fragment on the leaders of a table.
 func (p *planner) gather(s *source, f *sql.Select, groups route.Groups) (*exec.Node, error) {
+	p.foldDays(f)
 	leaf, err := Leaf(f, groups, p.env, s.table.Schema)
 	if err != nil {
 		return nil, err

@@ -181,7 +181,14 @@ func (p *planner) instants(clause *sql.Interp) (*exec.Interpolation, error) {
 	if from < to && every <= 0 {
 		return nil, invalid("RANGE needs EVERY with a step of at least 1%s, and not in months or years", p.env.Precision)
 	}
-	return &exec.Interpolation{Filling: exec.Filling{Mode: clause.Fill}, From: from, To: to, Every: max(every, 1)}, nil
+
+	spec := &exec.Interpolation{Filling: exec.Filling{Mode: clause.Fill}, From: from, To: to, Every: max(every, 1)}
+	if days, inDays := clause.Every.Days(); inDays {
+		precision := p.env.Precision
+		start := precision.Time(from).In(p.env.Time.Zone)
+		spec.Calendar = func(n int64) int64 { return precision.Of(sql.AddDays(start, n*days)) }
+	}
+	return spec, nil
 }
 
 // interpArguments checks INTERP(value [, ignore_nulls]).
