@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -43,7 +42,7 @@ func (r *restoreState) createAlarm(ctx context.Context, text string) error {
 
 	q.IfNotExists = true
 	_, err = r.tool.client.Query(ctx, q.String())
-	if isUnfitAlarm(err) {
+	if slices.Contains(unfitCodes, codeOf(err)) {
 		r.tool.printf("Alarm %s was not restored: %v\nIf you still need it, remove the cause, and run %s", q.Name, err, text)
 		return nil
 	}
@@ -54,15 +53,9 @@ func (r *restoreState) createAlarm(ctx context.Context, text string) error {
 	return nil
 }
 
-// isUnfitAlarm reports whether CREATE ALARM has failed because the alarm does not fit its table, as after DROP COLUMN.
-// A backup includes such alarms. They do not make a restore incomplete, because repeating it would change nothing.
-func isUnfitAlarm(err error) bool {
-	var refusal *client.Error
-	return errors.As(err, &refusal) && slices.Contains(unfitAlarmCodes, refusal.Code)
-}
-
-// unfitAlarmCodes are the errors for a database, table or column that is missing, or that has got another type.
-var unfitAlarmCodes = []int{
+// unfitCodes are the errors of an alarm or view whose database, table or column is missing, or has got another type.
+// A backup includes such alarms and views. They do not make a restore incomplete, because repeating it would change nothing.
+var unfitCodes = []int{
 	errcode.NoDatabase, errcode.NoTable, errcode.ColumnName,
 	errcode.Invalid, errcode.ValueType, errcode.Operand, errcode.ArgumentType,
 }

@@ -40,6 +40,9 @@ type Shard struct {
 	Streams []string `json:"streams,omitempty"`
 	// Alarms has a CREATE ALARM for each alarm on a table of the database.
 	Alarms []string `json:"alarms,omitempty"`
+	// Views has a CREATE VIEW for each view of the database. Only the database's first vgroup has them,
+	// so that they do not multiply in the Manifest.
+	Views []string `json:"views,omitempty"`
 }
 
 // Check returns ErrOlder if the vgroup was read from a cluster below feature level 3.

@@ -203,6 +203,7 @@ const (
 	ShowDiskUsage
 	ShowTopics
 	ShowFunctions
+	ShowCreateView
 	ShowAlarmRules
 	ShowValueAlarms
 )
@@ -211,7 +212,7 @@ const (
 type Show struct {
 	Kind          ShowKind
 	Database      string    // the db in SHOW db.TABLES, SHOW CREATE DATABASE db, etc.; empty means the current one
-	Table         TableName // ShowCreateTable, ShowCreateStable, ShowTags, ShowSummaries
+	Table         TableName // ShowCreateTable, ShowCreateStable, ShowCreateView, ShowTags, ShowSummaries
 	Normal, Child bool      // ShowTables: list only normal tables, or only child tables
 	Like          string    // ShowTables, ShowStables, ShowViews: the name pattern; empty matches all
 	Dnode         uint32    // ShowDnodeVariables; ShowVnodes: zero means all
@@ -325,7 +326,7 @@ type Item struct {
 }
 
 // Source is the FROM clause of a query, or one side of a join. Exactly one of Table, Query and
-// Join is set. A join has no alias.
+// Join is set, except that ExpandViews adds the Query of a view to its name. A join has no alias.
 type Source struct {
 	Table TableName
 	Query *Select

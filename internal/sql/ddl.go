@@ -67,6 +67,10 @@ func (p *parser) create() Statement {
 		return p.createAlarm(false)
 	case p.accept("or", "replace", "alarm"):
 		return p.createAlarm(true)
+	case p.accept("view"):
+		return p.createView(false)
+	case p.accept("or", "replace", "view"):
+		return p.createView(true)
 	}
 
 	p.unsupported("CREATE ", unsupportedCreate)
@@ -109,6 +113,8 @@ func (p *parser) drop() Statement {
 		return p.noOp(TableName{})
 	case p.accept("alarm"):
 		return &DropAlarm{IfExists: p.accept("if", "exists"), Name: p.ident(MaxAlarmName)}
+	case p.accept("view"):
+		return &DropView{IfExists: p.accept("if", "exists"), View: p.tableName()}
 	}
 
 	p.unsupported("DROP ", unsupportedCreate)

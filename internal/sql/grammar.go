@@ -108,6 +108,30 @@ var Grammar = []Topic{{
 		"A value that does not fit its column is an error. The statement is not atomic: after an error, the rows written so far remain.",
 	Examples: []string{"INSERT INTO p2 (ts, flow) SELECT _wstart, AVG(flow) FROM p1 INTERVAL(1h)"},
 }, {
+	Name:   "CREATE VIEW",
+	Syntax: "CREATE [OR REPLACE] VIEW [db.]view [OWNER user] AS query",
+	Text: "Stores a query under a name, which a SELECT then reads like a subquery, in the reader's time zone. " +
+		"A view stores no rows, so it follows late and corrected ones. Its unqualified tables belong to its own database. " +
+		"A condition on its _wstart or _wend selects whole windows, and only their rows are read, " +
+		"unless the view has FILL, AUTO, LIMIT, TWA or ELAPSED. " +
+		"A view lends no rights: its reader needs READ on the view, and on everything that it reads. So does DESCRIBE. " +
+		"Creating a view also needs WRITE on its database. Only its OWNER, by default its creator, or a super user may replace it. " +
+		"If a table later gets the view's name, queries and grants refer to the table. " +
+		"Streams, alarms, database patterns, InfluxQL and PromQL do not read views, and pipes do not copy them. " +
+		"A view has at most 8 KiB of SQL, and views nest at most 8 deep. A cluster has at most 1,000 views, with 2 MiB in all. " +
+		"See tnode help data/reports.",
+	Examples: []string{
+		"CREATE VIEW daily AS SELECT _wstart AS ts, site, MAX(flow) AS peak\n  FROM pumps PARTITION BY site INTERVAL(1d)",
+		"SELECT * FROM daily WHERE ts = TODAY() - 1d",
+		"CREATE OR REPLACE VIEW north AS SELECT * FROM daily WHERE site = 'north'",
+	},
+}, {
+	Name:   "DROP VIEW",
+	Syntax: "DROP VIEW [IF EXISTS] [db.]view",
+	Text: "Removes a view and the grants on it permanently. Only its owner, with WRITE on the database, or a super user may do that. " +
+		"A view also goes to the trash with its database.",
+	Examples: []string{"DROP VIEW north"},
+}, {
 	Name: "CREATE STREAM",
 	Syntax: `CREATE STREAM [IF NOT EXISTS] stream
   [TRIGGER {WINDOW_CLOSE | MAX_DELAY duration}]
@@ -167,7 +191,7 @@ var Grammar = []Topic{{
 }, {
 	Name: "SELECT",
 	Syntax: `SELECT [ALL | DISTINCT] [TAGS] {* | expression [[AS] name]}, ...
-  [FROM {[db.]table | (query)} [[AS] name]] [WHERE condition]
+  [FROM {[db.]{table | view} | (query)} [[AS] name]] [WHERE condition]
   [PARTITION BY expression, ...]
   [window | GROUP BY expression, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]

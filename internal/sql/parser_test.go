@@ -402,7 +402,7 @@ func TestUnsupportedStatements(t *testing.T) {
 		"SHOW d.VTABLES",
 		"SHOW d.ALIVE",
 		"SHOW CHILD d.VTABLES",
-		"SHOW CREATE VIEW v",
+		"SHOW CREATE VTABLE v",
 		"SHOW CLUSTER MACHINES",
 		"SHOW GRANTS FULL",
 		"SHOW TABLE DISTRIBUTED a",

@@ -433,7 +433,7 @@ func (s *Show) String() string {
 		words += " LAST " + s.Last.String()
 	case s.Kind == ShowCreateDatabase:
 		return "SHOW " + words + " " + quoteName(s.Database)
-	case s.Kind == ShowCreateTable || s.Kind == ShowCreateStable || s.Kind == ShowTags || s.Kind == ShowSummaries:
+	case s.Table.Name != "":
 		return "SHOW " + words + " " + s.Table.String()
 	case s.Database != "":
 		words = quoteName(s.Database) + "." + words
@@ -528,7 +528,7 @@ func (s *Source) print(b []byte) []byte {
 	if s.Join != nil {
 		return s.Join.print(b)
 	}
-	if s.Query != nil {
+	if s.Query != nil && !s.IsView() {
 		b = append(s.Query.print(append(b, '(')), ')')
 	} else {
 		b = append(b, s.Table.String()...)

@@ -259,6 +259,9 @@ func (p *parser) source() *Source {
 	if p.tables > maxTables {
 		p.fail(errorf(errcode.Syntax, "more than %d tables in one query", maxTables))
 	}
+	if p.tableStarts != nil {
+		p.tableStarts = append(p.tableStarts, p.tok.pos)
+	}
 	table := p.tableName()
 	if table.Database == "" && p.isSymbol("*") {
 		p.fail(errorf(errcode.Syntax, "syntax error near %s*: write a database pattern in backquotes, as in `%[1]s*`.table",

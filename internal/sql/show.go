@@ -19,7 +19,7 @@ var shows = []struct {
 	{"databases", ShowDatabases, RightNone, "", "the names of the databases"},
 	{"tables", ShowTables, RightDescribe, " [LIKE 'pattern']", "tables"},
 	{"stables", ShowStables, RightDescribe, " [LIKE 'pattern']", "super tables"},
-	{"views", ShowViews, RightNone, " [LIKE 'pattern']", "nothing; drivers ask for it"},
+	{"views", ShowViews, RightDescribe, " [LIKE 'pattern']", "views"},
 	{"topics", ShowTopics, RightNone, "", "nothing; there are no subscriptions"},
 	{"functions", ShowFunctions, RightNone, "", "nothing; users cannot define any"},
 	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can restore"},
@@ -66,6 +66,7 @@ var shows = []struct {
 	{"create database", ShowCreateDatabase, RightDescribe, " db", "the options of a database"},
 	{"create stable", ShowCreateStable, RightDescribe, " stable", "its current definition as a statement"},
 	{"create table", ShowCreateTable, RightRead, " table", "the same for any table"}, // RightRead, because the output includes tag values
+	{"create view", ShowCreateView, RightRead, " view", "the same for a view"},
 	{"summaries from", ShowSummaries, RightRead, " table", "where streams summarize its fields"},
 	{"tags from", ShowTags, RightRead, " table", "its tags, with their values"},
 }
@@ -120,7 +121,7 @@ func (p *parser) show() Statement {
 		p.expect("variables")
 	case ShowCreateDatabase:
 		s.Database = p.ident(MaxDatabaseName)
-	case ShowCreateTable, ShowCreateStable:
+	case ShowCreateTable, ShowCreateStable, ShowCreateView:
 		s.Table = p.tableName()
 	case ShowTags, ShowSummaries:
 		s.Table = p.tableFromDatabase()

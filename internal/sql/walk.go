@@ -128,7 +128,8 @@ func Equal(a, b Expr) bool {
 func equalWhen(a, b When) bool { return Equal(a.Cond, b.Cond) && Equal(a.Result, b.Result) }
 
 // Tables returns every table that s reads, at any depth, from left to right and with repeats.
-// Authorization relies on it. Expressions cannot contain queries, so they are not searched.
+// An expanded view stands for its tables. Authorization relies on it. Expressions cannot contain queries,
+// so they are not searched.
 func (s *Select) Tables() []TableName {
 	tables := s.From.tables()
 	for _, u := range s.Unions {

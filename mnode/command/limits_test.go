@@ -55,6 +55,14 @@ func TestLimits(t *testing.T) {
 		"queued bytes":  {maxDefinitionBytes, func(_ *meta.View, n int) Command { return Define{Database: "d", Text: meta.SQL(text(n))} }},
 		"rollups":       {maxRollups, func(v *meta.View, n int) Command { return rollup(v, n-1, meta.Root) }},
 		"owned rollups": {maxAccountRollups, func(v *meta.View, n int) Command { return rollup(v, n-1, "u") }},
+		"views": {maxViews, func(v *meta.View, n int) Command {
+			v.Trash = []meta.TrashedDatabase{{Database: meta.Database{Views: make([]meta.SQLView, n-1)}}}
+			return CreateView{Database: "d", View: meta.SQLView{Name: "v"}}
+		}},
+		"view bytes": {maxViewBytes, func(v *meta.View, n int) Command {
+			v.Databases[0].Views = []meta.SQLView{{Name: "a", Query: meta.SQL(text(n - 1))}, {Name: "v", Query: "replaced"}}
+			return CreateView{Database: "d", View: meta.SQLView{Name: "v", Query: "x"}, OrReplace: true}
+		}},
 		"rules": {maxRules, func(_ *meta.View, n int) Command {
 			return SetPlacement{meta.Placement{Rules: slices.Repeat([]meta.Rule{{Dnode: 1, Role: meta.Voter}}, n)}}
 		}},

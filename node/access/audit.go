@@ -255,6 +255,10 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 		return []string{objectName(s, q.Query.From.Table), objectName(s, q.Target)}
 	case *sql.CreateAlarm:
 		return []string{objectName(s, q.Table)}
+	case *sql.CreateView:
+		return []string{objectName(s, q.View)}
+	case *sql.DropView:
+		return []string{objectName(s, q.View)}
 	case *sql.UndropOrPurge:
 		return []string{objectName(s, q.Object)}
 	case *sql.ExtendStables:

@@ -136,7 +136,8 @@ func (c *Controller) needsRoot(u meta.User, request fmt.Stringer) bool {
 // apply to every account.
 func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs []sql.Permission) error {
 	switch description.(type) {
-	case *sql.Show, *sql.CreateAlarm, *sql.DropAlarm, *sql.ClearAlarm: // these may need WRITE, but only read the database
+	case *sql.Show, *sql.CreateAlarm, *sql.DropAlarm, *sql.ClearAlarm, *sql.CreateView, *sql.DropView:
+		// These may need WRITE, but change no table.
 		return nil
 	}
 	if s.Pipe {

@@ -246,7 +246,16 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	}
 	e.config.DateMetadata(ctx)
 
-	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)
+	if e.readsView(s, parsed) { // its query is parsed too
+		leave()
+		if leave, err = e.admitViews(waitCtx, s, text); err != nil {
+			return nil, err
+		}
+		leave = sync.OnceFunc(leave)
+		defer leave()
+	}
+	c := Call{Session: s, View: view, parsed: parsed, text: text}
+	needs, err := e.resolveNames(waitCtx, &c, parsed)
 	if err != nil {
 		return nil, outcome.OfRead(err)
 	}
@@ -259,7 +268,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		if endChange, err = e.access.AdmitChange(waitCtx, s, parsed); err != nil {
 			return nil, err
 		}
-		c := Call{Session: s, View: view, parsed: parsed, text: text, matches: matches}
+		c.Session = s
 		c.Release = sync.OnceFunc(func() {
 			endChange()
 			leave()
@@ -293,9 +302,20 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		if properties.Effect == sql.ReadsOnly {
 			err = outcome.OfRead(err)
 		}
-		return nil, err
+		return nil, e.withViewHint(err, s, parsed)
 	}
 	return result, nil
+}
+
+// resolveNames expands the views and the database patterns of a statement for c, and returns the permissions
+// that the statement then needs.
+func (e *Engine) resolveNames(ctx context.Context, c *Call, parsed sql.Statement) (needs []sql.Permission, err error) {
+	var onViews []sql.Permission
+	if onViews, c.viewBytes, err = e.expandViews(ctx, c.Session, parsed); err != nil {
+		return nil, err
+	}
+	needs, c.matches, err = e.expandPatterns(ctx, c.Session, parsed)
+	return append(onViews, needs...), err
 }
 
 // DatabaseName is meta.View.DatabaseName with this host's metadata.
@@ -323,7 +343,11 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 		rows, err := e.writer.Insert(ctx, s, q, moment, e.NewestTimes)
 		return &Result{Affected: rows}, err
 	case *sql.Select, *sql.Explain, *sql.InsertSelect:
-		return e.runQuery(ctx, s, parsed, c.matches, text, c.Release)
+		return e.runQuery(ctx, parsed, c)
+	case *sql.CreateView:
+		return &Result{}, e.createView(ctx, c, q)
+	case *sql.DropView:
+		return &Result{}, e.dropView(ctx, s, q)
 	case *sql.KillQuery:
 		return &Result{}, e.killQuery(ctx, s, q)
 	case *sql.Use:
@@ -338,7 +362,7 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 	case *sql.Show:
 		return e.show(ctx, s, q, text)
 	case *sql.Describe:
-		return e.describe(ctx, s, q)
+		return e.describe(ctx, c, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.createOrDropTables(ctx, s, parsed, moment, text)
 	case sql.Change:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -18,15 +19,20 @@ import (
 // While a table is in the trash, the mnode keeps its grants as saved grants, which give no rights.
 // UNDROP restores them, and PURGE discards them.
 
-// grant runs GRANT. The table must exist; otherwise a mistyped name would grant access to
+// grant runs GRANT. The table or view must exist; otherwise a mistyped name would grant access to
 // a table that is created later.
 func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
 	g, exists, err := e.grantOn(ctx, q.On, q.Privilege)
 	if err != nil {
 		return err
 	}
-	if !exists {
+	_, isView := e.cluster.View().SQLView(sql.TableName{Database: q.On.Database, Name: q.On.Table})
+	switch {
+	case exists:
+	case !isView:
 		return route.NoTableError(q.On.Table)
+	case q.Privilege != sql.Read: // another privilege would allow writing to a later table of that name
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: %s is a view, on which only READ can be granted", q.On)
 	}
 	return e.cluster.Exec(ctx, command.GrantRights{User: q.User, Grant: g})
 }

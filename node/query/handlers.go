@@ -25,9 +25,10 @@ type Call struct {
 	// must call it before it runs statements of its own, which could wait for these. It is idempotent.
 	Release func()
 
-	parsed  sql.Statement
-	text    string
-	matches patternMatches
+	parsed    sql.Statement
+	text      string
+	matches   patternMatches
+	viewBytes int // of the queries of the views in parsed
 }
 
 type (

@@ -18,7 +18,7 @@ func (e *Engine) NewestTimes(ctx context.Context, s access.Session, table sql.Ta
 	if err != nil {
 		return nil, err
 	}
-	result, err := e.runQuery(ctx, s, parsed, nil, text, func() {})
+	result, err := e.runQuery(ctx, parsed, Call{Session: s, Release: func() {}, text: text})
 	if err != nil && outcome.Coded(err).Code == errcode.NoTable {
 		return nil, nil
 	}

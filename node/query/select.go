@@ -43,6 +43,10 @@ func selectOf(parsed sql.Statement) *sql.Select {
 		return q.Query
 	case *sql.InsertSelect:
 		return q.Query
+	case *sql.CreateView:
+		return q.Query
+	case planOnly:
+		return q.Select
 	}
 	return nil
 }
@@ -68,19 +72,18 @@ type selection struct {
 	tagHint  *route.TagHint  // of Task.Select
 }
 
-// runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
-// the memory for parsing, once the statement has memory of its own.
-func (e *Engine) runQuery(
-	ctx context.Context, session access.Session, parsed sql.Statement, matches patternMatches, text string, leave func(),
-) (*Result, error) {
+// runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT for c. It releases the memory for
+// parsing once the statement has memory of its own.
+func (e *Engine) runQuery(ctx context.Context, parsed sql.Statement, c Call) (*Result, error) {
+	session := c.Session
 	ctx = e.cpu.Begin(ctx, session.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
-	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
+	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(c.text)+c.viewBytes))
 	if cancel(); err != nil {
 		return nil, err
 	}
-	leave()
-	return (&selection{Engine: e, session: session, parsed: parsed, matches: matches}).execute(ctx, text, w, w.Share)
+	c.Release()
+	return (&selection{Engine: e, session: session, parsed: parsed, matches: c.matches}).execute(ctx, c.text, w, w.Share)
 }
 
 // execute computes the first page of the statement. w is nil if share is that of a Task.
@@ -93,7 +96,7 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 		result.memory = alloc.From(ctx, share)
 		s.env = expr.Env{
 			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
-			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
+			Level: s.cluster.View().Level, Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(outcome.OfRead(err), text)
@@ -178,7 +181,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 			var precision sql.Precision
 			cpu.Release(ctx)
 			if t, precision, err = s.lookUp(ctx, name); err != nil {
-				return nil, err
+				return nil, withReadingView(err, selectOf(s.parsed), name)
 			}
 			if len(tables) > 0 && precision != s.env.Precision {
 				return nil, sql.Unsupported("a query of databases with different precisions")
@@ -200,10 +203,16 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		return s.planSampling(tables[names[0]])
 	}
 	root, err = plan.Build(selectOf(s.parsed), &s.env, tables)
-	if q, ok := s.parsed.(*sql.Explain); ok && err == nil {
-		root = exec.Explain(root, q.Analyze)
+	if err != nil {
+		return nil, err
 	}
-	return root, err
+	switch q := s.parsed.(type) {
+	case *sql.Explain:
+		root = exec.Explain(root, q.Analyze)
+	case planOnly:
+		root = exec.Values(exec.NewBatch(s.env.Memory, root.Columns))
+	}
+	return root, nil
 }
 
 // RequireLevel returns an error if some host is too old for a feature.
@@ -273,9 +282,12 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 
 // schemaInReplica returns the schema of a table in the local replica of g, if the plan may use it.
 func (s *selection) schemaInReplica(db meta.Database, g id.Group, table string) (route.Schema, bool) {
-	_, explains := s.parsed.(*sql.Explain) // EXPLAIN sends no request, so no leader would check the schema
-	splitting := db.Split.BeforeSwitch()   // the vgroups must be pinned before their first pages race with the switch
-	if v, ok := s.cluster.Vnode(g); ok && s.localSchema && !explains && !splitting {
+	switch s.parsed.(type) {
+	case *sql.Explain, planOnly: // these send no request, so no leader would check the schema
+		return route.Schema{}, false
+	}
+	splitting := db.Split.BeforeSwitch() // the vgroups must be pinned before their first pages race with the switch
+	if v, ok := s.cluster.Vnode(g); ok && s.localSchema && !splitting {
 		if src, err := sourceOf(v, table); err == nil {
 			return src.declaration(), true
 		}

@@ -38,7 +38,9 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 			return e.showTables(ctx, s, q, text, w.Share)
 		})
 	case sql.ShowViews:
-		return ResultOf(route.NewPart(viewName)), nil
+		return e.showViews(ctx, s, q)
+	case sql.ShowCreateView:
+		return e.showCreateView(ctx, s, q)
 	case sql.ShowTopics:
 		return ResultOf(route.NewPart(topicName)), nil
 	case sql.ShowFunctions:

@@ -18,16 +18,25 @@ import (
 // stale. An answer can take 2 MiB, so Engine.describing limits how many are built at once.
 
 // describe answers DESCRIBE.
-func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe) (*Result, error) {
+func (e *Engine) describe(ctx context.Context, c Call, q *sql.Describe) (*Result, error) {
+	s := c.Session
 	leave, err := access.Enter(ctx, e.describing, s, 1, "table metadata queries")
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	schema, err := e.describedSchema(ctx, s, q.Table)
+
+	var schema route.Schema
+	isView, err := e.isView(ctx, qualified(s, q.Table))
+	if isView {
+		schema, err = e.viewSchema(ctx, c, q.Table)
+	} else if err == nil {
+		schema, err = e.describedSchema(ctx, s, q.Table)
+	}
 	if err != nil {
 		return nil, err
 	}
+
 	t := route.NewPart(varchar("field", sql.MaxName), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
 	for _, c := range schema.Columns {
 		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))

@@ -31,7 +31,7 @@ import (
 type systemTable struct {
 	columns []sql.Column
 	right   sql.Right                                    // required on the table that a row describes
-	rows    func(t catalogEntry, add func(...sql.Value)) // nil if the table is always empty
+	rows    func(t catalogEntry, add func(...sql.Value)) // nil if the vgroups have no rows of the table
 }
 
 // catalogEntry is a table or super table with its database and vgroup.
@@ -71,8 +71,10 @@ var systemTables = map[string]systemTable{
 	"ins_tags": {[]sql.Column{
 		tableName, databaseName, stableName, varchar("tag_name", sql.MaxName), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
-	// There are no views, topics, user-defined functions or named indexes, but drivers and applications ask for them.
-	"ins_views":  {columns: []sql.Column{viewName, databaseName, createTime}},
+	"ins_views": {columns: []sql.Column{ // see viewTable
+		viewName, databaseName, createTime, varchar("query_sql", sql.MaxViewBytes), varchar("owner", 24),
+	}},
+	// There are no topics, user-defined functions or named indexes, but drivers and applications ask for them.
 	"ins_topics": {columns: []sql.Column{topicName, databaseName, createTime, varchar("sql", 2048)}},
 	"ins_functions": {columns: []sql.Column{
 		functionName, varchar("comment", 4095), column("aggregate", sql.TypeInt), varchar("output_type", 31), createTime,
@@ -310,6 +312,9 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 	system, ok := systemTables[name.Name]
 	if !ok {
 		return s.clusterTable(ctx, name)
+	}
+	if name.Name == "ins_views" {
+		return s.viewTable(), nil
 	}
 	columns := slices.Concat(system.columns, nullColumns[name.Name])
 	return &plan.Table{Schema: route.Schema{Columns: columns}, List: func(conditions []sql.Expr) *exec.Node {

@@ -88,6 +88,12 @@ func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err
 	for _, r := range x.db.Rollups {
 		x.shard.Streams = append(x.shard.Streams, r.SQL())
 	}
+	if slices.Index(x.db.Siblings(x.shard.Group), x.shard.Group) == 0 {
+		for _, view := range x.db.Views {
+			x.shard.Views = append(x.shard.Views, view.Statement(x.db.Name).String())
+		}
+	}
+
 	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
 		return err
 	}

@@ -173,6 +173,18 @@ func (g *Grid) Cover(starts block.Range) block.Range {
 	return block.Range{From: starts.From, To: g.end(p.last)}
 }
 
+// CoverEnds returns a range that contains all windows that end within ends.
+func (g *Grid) CoverEnds(ends block.Range) block.Range {
+	if ends.From >= ends.To || ends.From == math.MinInt64 {
+		return ends
+	}
+	p, err := g.paneOf(ends.From - 1)
+	if err != nil || g.start(p.first) >= ends.From { // an overflow
+		return block.Range{From: math.MinInt64, To: ends.To}
+	}
+	return block.Range{From: g.start(p.first), To: ends.To}
+}
+
 // advance moves p to the next pane if that contains ts and can be found without a division.
 func (g *Grid) advance(p *pane, ts int64) bool {
 	next := pane{p.end, p.end + g.width, p.last + 1, p.last + 1}

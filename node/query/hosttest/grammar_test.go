@@ -47,7 +47,7 @@ func tableStatements(topic sql.Topic) (list []string) {
 	switch topic.Name {
 	case "SHOW":
 		for _, row := range topic.Table()[1:] {
-			list = append(list, strings.NewReplacer("[", "", "]", "", "db", "plant", "stable", "pumps", "table", "p1", " id", " 1").Replace(row[0]))
+			list = append(list, strings.NewReplacer("[", "", "]", "", "db", "plant", "stable", "pumps", "table", "p1", "view", "daily", " id", " 1").Replace(row[0]))
 		}
 	case "Types":
 		for i, row := range topic.Table()[1:] {

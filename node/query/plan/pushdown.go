@@ -161,15 +161,21 @@ func (q *query) mayFilterBy(item sql.Expr) bool {
 // JSON number 1.0 from 1, although they fall into one group.
 func hasOneForm(t sql.Type) bool { return t.Storage() != sql.StoreFloats && t != sql.TypeJSON }
 
-// appendWindowRange appends the time range of the rows in the windows whose _wstart may pass d.
+// appendWindowRange appends the time range of the rows in the windows whose _wstart and _wend may pass d.
 func (p *planner) appendWindowRange(q *query, conditions []sql.Expr, d demand) []sql.Expr {
 	if q.separateWindows == nil || q.Limit != nil {
 		return conditions
 	}
 	for _, column := range d.columns {
-		if sql.Equal(q.items[column], windowColumns[0]) {
-			starts := impliedRange(p.env, d.src.fields[column].expr(), d.where)
-			conditions = appendWithin(conditions, q.src.time, q.separateWindows.Cover(starts))
+		isStart, isEnd := sql.Equal(q.items[column], windowColumns[0]), sql.Equal(q.items[column], windowColumns[1])
+		if !isStart && !isEnd {
+			continue
+		}
+		bounds := impliedRange(p.env, d.src.fields[column].expr(), d.where)
+		if isStart {
+			conditions = appendWithin(conditions, q.src.time, q.separateWindows.Cover(bounds))
+		} else {
+			conditions = appendWithin(conditions, q.src.time, q.separateWindows.CoverEnds(bounds))
 		}
 	}
 	return conditions

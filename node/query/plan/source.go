@@ -157,7 +157,11 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	}
 	t := p.tables[from.Table]
 	hiddenByAlias := joined && from.Alias != ""
-	if t != nil && !hiddenByAlias {
+	switch {
+	case hiddenByAlias:
+	case from.IsView():
+		qualifiers = append(qualifiers, sql.TableName{Database: cmp.Or(from.Table.Database, p.env.Database), Name: from.Table.Name})
+	case t != nil:
 		qualifiers = append(qualifiers, t.Name)
 	}
 
@@ -166,6 +170,9 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 		s, err = p.join(from.Join)
 	case from.Query != nil:
 		s, err = p.subquery(from.Query, qualifiers, prefix)
+		if from.IsView() {
+			err = sql.InView(err, from.Table)
+		}
 	case t.List != nil:
 		s = p.derived(t.Columns, qualifiers, prefix, func(d demand) (narrowed, error) { return whole(t.List(unqualified(d.where))), nil })
 		if t.ListHasTime {

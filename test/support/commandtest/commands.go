@@ -127,6 +127,9 @@ func All() []command.Command {
 		command.LogOut{Token: meta.Token{
 			TokenOwner: meta.TokenOwner{User: "far", Display: true}, TokenID: meta.TokenID{Expires: Start.Unix() + 3600, Nonce: 1 << 63},
 		}},
+		command.CreateView{Database: "back", View: meta.SQLView{Name: "daily", Query: "SELECT 1"}, Account: "root"},
+		command.CreateView{Database: "back", View: meta.SQLView{Name: "net", Owner: "far", Query: "SELECT 2"}, OrReplace: true, Account: "root"},
+		command.DropView{View: sql.TableName{Database: "back", Name: "daily"}, Account: "root", KeepGrants: true},
 	})
 }
 
