@@ -1,12 +1,13 @@
 package sql
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
-// This file has the two rules for statements with HELD_AVG, which holds each value until the next one:
+// This file has the two rules for statements with HELD_AVG or another function that holds each value until the next one:
 //
 //   - It states the limit, after which a series has ended. A wrong guess would invent values.
 //   - WHERE tests no value. A row that it removes would not end the previous value, but prolong it.
@@ -16,6 +17,14 @@ import (
 
 // HeldAvg is the name of the function HELD_AVG.
 const HeldAvg = "held_avg"
+
+// PreviousHeld is the name of the function PREV_HELD.
+const PreviousHeld = "prev_held"
+
+// IsHeldFigure reports whether name is that of HELD_AVG, or of another function that takes a star and a limit like it.
+func IsHeldFigure(name string) bool {
+	return slices.Contains([]string{HeldAvg, "held_total", "held_min", "held_max", "held_starts", "held_longest"}, name)
+}
 
 // impliedHoldLimit is the limit of a HELD_AVG that states none, in a stored stream or in the fragment of an older host.
 var impliedHoldLimit = Duration{N: 366, Unit: 'd'}
@@ -28,13 +37,17 @@ func HeldCall(e Expr) *Call {
 	return nil
 }
 
-// CheckHoldLimit refuses a call of HELD_AVG or PREV_HELD that states no limit.
+// CheckHoldLimit refuses a call of a held function that states no limit.
 func CheckHoldLimit(c *Call) error {
-	holds := c.Name == HeldAvg || c.Name == "prev_held"
+	holds := IsHeldFigure(c.Name) || c.Name == PreviousHeld
 	if !holds || len(c.Args) != 1 {
 		return nil
 	}
-	return errorf(errcode.Invalid, "Invalid parameters: %[1]s needs a limit: how long a working device may be silent. "+
+	code := Code(errcode.ArgumentCount)
+	if c.Name == HeldAvg || c.Name == PreviousHeld { // clients know this code
+		code = errcode.Invalid
+	}
+	return errorf(code, "Invalid parameters: %[1]s needs a limit: how long a working device may be silent. "+
 		"A series that has ended still counts for that long, and a longer silence becomes a gap. "+
 		"If all devices are polled, allow a few missed polls, as in %[1]s(%[2]s, 1h). "+
 		"If some send only changes, allow their longest time without a change, as in %[1]s(%[2]s, 30d). "+
@@ -51,21 +64,30 @@ func addImpliedLimit(e Expr) bool {
 	return true
 }
 
-// CheckHeldCondition refuses a condition of WHERE that tests a column for which isValue is true, except within
-// IS NOT NULL. That test says that the other rows have no reading, so it is right to hold the previous one.
-func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) (err error) {
+// TestedValue returns a column that a condition of WHERE tests, and for which isValue is true, or nil. It ignores those
+// within IS NOT NULL. That test says that the other rows have no reading, so it is right to hold the previous one.
+func TestedValue(condition Expr, isValue func(*Ref) bool) (tested *Ref) {
 	Walk(condition, func(e Expr) bool {
 		if r, ok := e.(*Ref); ok && isValue(r) {
-			err = UnsupportedUse("HELD_AVG with a condition on the column "+r.Name+" in WHERE",
-				"the previous value would be held through the excluded time. "+
-					"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0), 1h) / HELD_AVG(kw > 5, 1h). "+
-					"A stream stores both means, and the query divides them. "+
-					"To skip bad readings, and hold the last good one, write WHERE IF(quality = 'good', kw, NULL) IS NOT NULL")
+			tested = r
 		}
 		test, isTest := e.(*IsNull)
 		return !isTest || !test.Not
 	})
-	return err
+	return tested
+}
+
+// CheckHeldCondition refuses a condition of WHERE that has a TestedValue, in a statement with HELD_AVG.
+func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) error {
+	r := TestedValue(condition, isValue)
+	if r == nil {
+		return nil
+	}
+	return UnsupportedUse("HELD_AVG with a condition on the column "+r.Name+" in WHERE",
+		"the previous value would be held through the excluded time. "+
+			"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0), 1h) / HELD_AVG(kw > 5, 1h). "+
+			"A stream stores both means, and the query divides them. "+
+			"To skip bad readings, and hold the last good one, write WHERE IF(quality = 'good', kw, NULL) IS NOT NULL")
 }
 
 // MakeHeldExplicit gives each HELD_AVG of a stored stream a limit, and restates the conditions of its WHERE

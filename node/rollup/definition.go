@@ -194,6 +194,9 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 			}
 		case f.Name == previousHeld:
 			return sql.UnsupportedInStream("PREV_HELD", "select HELD_AVG with MIN and MAX, which then include that value")
+		case f.Holds:
+			return sql.UnsupportedInStream(strings.ToUpper(f.Name),
+				"use it in a query of the raw rows, or store HELD_AVG, MIN, MAX, FIRST and LAST, and query those")
 		case f.Interpolates && len(e.Args) > 0:
 			d.interpolated = append(d.interpolated, interpolation{e.Args[0], item})
 		}
@@ -213,7 +216,27 @@ func (d *definition) checkSource(tags []sql.Column) error {
 				"tags can change, and the target has them all; use them when you query the target")
 		}
 	}
+
+	// After its rows have expired, a mean is continued from one stored value (held.go).
+	for _, item := range d.Query.Items {
+		if c := sql.HeldCall(item.Expr); c != nil && readsSeveralColumns(c) {
+			return sql.UnsupportedInStream("HELD_AVG of several columns",
+				"each may change in a row of its own; store HELD_AVG of each, or use it in a query of the raw rows")
+		}
+	}
 	return nil
+}
+
+// readsSeveralColumns reports whether e, which has no tags, names more than one column. The row time counts as one.
+func readsSeveralColumns(e sql.Expr) bool {
+	columns := map[string]bool{}
+	sql.Walk(e, func(e sql.Expr) bool {
+		if r, ok := e.(*sql.Ref); ok && r.Name != "tbname" {
+			columns[r.Name] = true
+		}
+		return true
+	})
+	return len(columns) > 1
 }
 
 // width returns the length of the window at a time.

@@ -35,7 +35,7 @@ type Aggregation struct {
 	Required *Node
 	// OmitNull returns no row if all calls yield NULL. It requires that there is at most one group.
 	OmitNull bool
-	// Holding is set if a call is HELD_AVG. It excludes Sequence and overlapping windows.
+	// Holding is set if a call has expr.Function.Holds. It excludes Sequence and overlapping windows.
 	Holding *Holding
 }
 
@@ -73,12 +73,23 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 		name = "Merge aggregates"
 	}
 	inputs := withKeys(in, a.Required)
-	if a.Holding != nil && a.Holding.Previous != nil {
-		inputs = append(inputs, a.Holding.Previous)
+	if a.Holding != nil {
+		for _, e := range a.Holding.Edges {
+			inputs = append(inputs, e.Node)
+		}
 	}
 
 	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		t := newGroupTable(a, keys, m, m)
+		var h *holder
+		if a.Holding != nil {
+			h = newHolder(t, keys)
+			if err := h.readEdges(ctx); err != nil {
+				return err
+			}
+			in = h.carry(in)
+		}
+
 		if err := in.Run(ctx, m, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
 			return err
 		}
@@ -87,8 +98,8 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 				return err
 			}
 		}
-		if a.Holding != nil {
-			if err := t.hold(ctx); err != nil {
+		if h != nil {
+			if err := h.hold(ctx); err != nil {
 				return err
 			}
 		}

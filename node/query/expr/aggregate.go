@@ -21,8 +21,11 @@ type Aggregate struct {
 	State      []sql.Column
 	NeedsTime  bool // the result is meaningless without timestamps
 	NeedsOrder bool // the rows of each group must arrive in ascending time
-	// HoldLimit is positive if the accumulator is a Holder. It is the longest time for which a value is held.
-	HoldLimit int64
+
+	// These fields serve the functions with Function.Holds, whose accumulator is a Holder.
+	HoldLimit int64    // the longest time for which a value is held; zero for INCREASE
+	HeldArg   sql.Expr // the argument x
+	Input     HeldInput
 
 	call   *call
 	inputs []sql.Column // the types of Args

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -43,6 +44,8 @@ var (
 	anyX          = anyClass.named("x")
 	anyY          = anyClass.named("y")
 	numberX       = numberClass.named("x")
+	signalX       = signalClass.named("x")
+	holdLimit     = durationClass.named("limit")
 	textS         = textClass.named("s")
 	bytesS        = bytesClass.named("s")
 	timeT         = timeClass.named("t")
@@ -296,21 +299,6 @@ var sections = []struct {
 			aggregate:   bindLeastSquares,
 			Description: "The regression line, as a text. The values lie at start, start + step and so on.",
 			Example:     "SELECT LEASTSQUARES(litres, 0, 1) FROM well"},
-		{Name: sql.HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit")},
-			aggregate: bindHeldAvg,
-			Description: "The mean over time, if each value is held until the next one, until now, or for `limit`. " +
-				"Choose the longest time for which a working device is silent. " +
-				"For a condition, that is the share of the time in which it was true. " +
-				"It starts from the last value before the time range, " +
-				"and INTERVAL also yields the windows without rows in which a value is held. " +
-				"WHERE may test the time, tags and IS NOT NULL, but no value. " +
-				"`*` stands for each number and boolean. A super table needs PARTITION BY tbname. TDengine lacks this function.",
-			Example: "SELECT _wstart, HELD_AVG(mark = 'low', 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
-		{Name: "prev_held", Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit")},
-			aggregate: bindPreviousHeld,
-			Description: "The earlier value that HELD_AVG holds at the start of the window. It is NULL if a value lies exactly " +
-				"at the start, or if none is held. TDengine lacks this function.",
-			Example: "SELECT _wstart, PREV_HELD(depth, 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
 		{Name: "twa", Interpolates: true, params: params{numberX}, aggregate: bindTWA,
 			Description: "The time-weighted average. With INTERVAL, values are interpolated at the bounds of the window.",
 			Example:     "SELECT TWA(depth) FROM well"},
@@ -325,6 +313,52 @@ var sections = []struct {
 		{Name: "irate", params: params{numberX}, aggregate: bindIRate,
 			Description: "The increase per second between the last two values. A decrease counts as a counter reset to 0.",
 			Example:     "SELECT IRATE(depth) FROM well"},
+	}},
+	{"Held values and counters", []*Function{
+		{Name: sql.HeldAvg, Holds: true, params: params{signalX, holdLimit}, aggregate: figureMean.bind,
+			Description: "The mean over the known time. For a condition, that is the share of the time in which it was true. " +
+				"If x reads only one column, two rules differ: a row in which x is NULL is skipped, so the previous result " +
+				"stays held, and rows after now count.",
+			Example: "SELECT _wstart, HELD_AVG(mark = 'low', 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
+		{Name: "held_total", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit, timeUnit.optional()},
+			aggregate: figureTotal.bind,
+			Description: "The sum of each value times its duration, in units of `unit`, which defaults to 1h. " +
+				"It gives kWh from kW, and for a condition the hours in which it was true. " +
+				"`HELD_TOTAL(x IS NOT NULL, limit)` gives the hours in which the column x is known.",
+			Example: "SELECT HELD_TOTAL(mark = 'low' AND depth < 12, 1h, 1s) FROM well WHERE ts < '2026-03-01T06:02:00Z'"},
+		{Name: "held_min", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit}, aggregate: figureMin.bind,
+			Description: "The smallest value, as a DOUBLE. Unlike MIN, it includes the value that is held from before the window.",
+			Example:     "SELECT HELD_MIN(litres, 1h) FROM well WHERE ts >= '2026-03-01T06:00:50Z'"},
+		{Name: "held_max", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit}, aggregate: figureMax.bind,
+			Description: "The largest value, as a DOUBLE. Unlike MAX, it includes the value that is held from before the window.",
+			Example:     "SELECT HELD_MAX(litres, 1h) FROM well WHERE ts >= '2026-03-01T06:00:30Z' AND ts < '2026-03-01T06:01:00Z'"},
+		{Name: "held_starts", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit}, aggregate: figureStarts.bind,
+			Description: "The number of changes from false straight to true. A true value after unknown time is no start. " +
+				"A start belongs to the window of its true value.",
+			Example: "SELECT HELD_STARTS(litres > 42, 1h) FROM well"},
+		{Name: "held_longest", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit, timeUnit.optional()},
+			aggregate: figureLongest.bind,
+			Description: "The longest unbroken time in which x is true, in units of `unit`, which defaults to 1h. " +
+				"Unknown time and the bounds of the window end it. It is 0 if x is never true.",
+			Example: "SELECT HELD_LONGEST(litres < 42, 1h, 1s) FROM well"},
+		{Name: sql.PreviousHeld, Holds: true, params: params{signalX, holdLimit}, aggregate: bindPreviousHeld,
+			Description: "The earlier value that HELD_AVG holds at the start of the window. It is NULL if a value lies exactly " +
+				"at the start, or if none is held.",
+			Example: "SELECT _wstart, PREV_HELD(depth, 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
+		{Name: "increase", Holds: true, Level: level.Seventh, params: params{numberX, numberClass.named("rollover").constant().optional()},
+			aggregate: bindIncrease,
+			Description: "What a meter or counter has gained, as a DOUBLE. A reading is a row in which x is not NULL. " +
+				"The step between two readings is spread evenly over the time between them, however long that is. " +
+				"So it also uses the nearest reading on each side of the time range. " +
+				"The time before the first reading and after the last is unknown.\n\n" +
+				"| from reading a to reading b | step |\n| --- | --- |\n" +
+				"| b is at least a | b - a |\n" +
+				"| a drop, with a positive `rollover` | rollover - a + b, if that is from 0 to a tenth of `rollover` |\n" +
+				"| a drop to 0 or more, with `rollover` 0 | b, because the counter has restarted from zero |\n" +
+				"| any other drop, such as a meter swap | unknown, so it adds nothing |\n\n" +
+				"For a meter that shows 99999 and then 0, `rollover` is 100000. `INCREASE(NULLIF(x, 0))` skips a false 0. " +
+				"A new meter with a higher reading looks like consumption, so give it a new table.",
+			Example: "SELECT INCREASE(litres, 0) FROM well WHERE ts >= '2026-03-01T06:00:10Z'"},
 	}},
 	{"Selector functions", []*Function{
 		{Name: "min", params: params{anyX}, Selector: true, aggregate: pickRule{byValue: true}.bind,

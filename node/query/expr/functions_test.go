@@ -146,12 +146,55 @@ The examples use the table below, in the zone UTC+2, at the timestamp 1000000. T
 lists the values of the result, with floats rounded to six digits and timestamps in milliseconds.
 `
 
+const heldIntroduction = `
+These aggregates give right figures for values that are sent at uneven times, or only when they change.
+They follow the values of one table through the time between its rows. TDengine lacks them.
+
+**Held values.** A value is held from its row until the next value, for at most LIMIT. Choose the longest time for
+which a working device is silent. The value from before the time range counts too.
+
+- A NULL in a column replaces nothing. Each column is held by itself, so x may combine columns that arrive in
+  different rows, such as a reading and its quality. x may also use tags.
+- The time is *unknown* while x is NULL, NaN or infinite, or while one of its columns has no held value. That is
+  so even if OR would not need that column.
+- x is a number or a condition. Any number but 0 is true, and true counts as 1.
+- x is computed again only when one of its columns has a value. Within x, the timestamp is that of this row.
+- In place of x, a star stands for each column that is a number or a boolean.
+
+**Rules for the held functions and INCREASE.**
+
+- Only known time counts, if it lies within the window and the time range, and before now. Without any, the result is NULL.
+- A window is returned if it has a row, or if a function has a result in it. FILL adds the others.
+  Only INTERVAL makes windows, and it cannot have SLIDING.
+- WHERE may have one time range, conditions on tags, and IS NOT NULL. It may test no value, because the function would
+  bridge the rows that it removes. Put such a condition into x.
+- They read a table, and not a subquery or a view. A super table needs PARTITION BY tbname, or an aggregate across tables.
+- A stream accepts only HELD_AVG, and only of one column.
+
+**Across tables.** SUM, AVG, MIN, MAX and COUNT may enclose an expression of these functions and of tags. The inner
+functions run for each table and window. The outer one combines the tables of the partition, and skips NULL.
+All aggregates of the SELECT must then have this form.
+
+SQL
+SELECT hall, _wstart, SUM(HELD_TOTAL(kw, 2d)) AS kwh, COUNT(HELD_TOTAL(kw, 2d)) AS pumps
+FROM pumps WHERE ts >= TODAY() - 7d PARTITION BY hall INTERVAL(1d);
+END
+
+A silent table lowers a sum. COUNT shows how many tables have a result, and MIN(HELD_TOTAL(kw IS NOT NULL, 2d)) shows
+the fewest known hours among them. SUM(HELD_MAX(kw, 2d)) adds peaks of different times, so it is not the peak of the total.
+`
+
+// sectionIntroductions has the rules that the functions of a section share.
+var sectionIntroductions = map[string]string{
+	"Held values and counters": strings.NewReplacer("LIMIT", "`limit`", "SQL\n", "```sql\n", "END\n", "```\n").Replace(heldIntroduction),
+}
+
 // The manual includes the result of each example, so it is also a test of every function.
 func TestManual(t *testing.T) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n```sql\n%s;\n```\n", manualIntroduction, strings.Join(ExampleSetup, ";\n"))
 	for _, section := range sections {
-		fmt.Fprintf(&b, "\n## %s\n", section.title)
+		fmt.Fprintf(&b, "\n## %s\n%s", section.title, sectionIntroductions[section.title])
 		for _, f := range section.functions {
 			writeEntry(&b, f)
 		}
@@ -173,7 +216,7 @@ func writeEntry(b *strings.Builder, f *Function) {
 		fmt.Fprintln(b, list)
 	}
 	fmt.Fprintf(b, "```sql\n%s;\n", f.Example)
-	needsExecutor := f.Kind == KindInterp || strings.Contains(f.Example, " INTERVAL(")
+	needsExecutor := f.Kind == KindInterp || f.Holds || strings.Contains(f.Example, " INTERVAL(")
 	if e := parse(strings.TrimPrefix(f.Example, "SELECT ")); !needsExecutor {
 		fmt.Fprintf(b, "-- %s\n", show(must(well().run(e)), nil))
 	}

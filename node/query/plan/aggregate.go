@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -25,46 +26,68 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	}
 
 	values, names := dissect(p.env, q.results(), expr.KindAggregate, known)
+	var in *exec.Node
+	var a *exec.Aggregation
+	var err error
+	if slices.ContainsFunc(values.exprs, combinesTables) {
+		in, a, err = p.acrossTables(q, keys, values, names.exprs)
+	} else {
+		in, a, err = p.overRows(q, keys, values, names.exprs, state)
+	}
+	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.NotGrouped && len(q.groupBy) > 0 {
+		e.Code = errcode.NotInGroupBy
+	}
+	if err != nil {
+		return stage{}, err
+	}
+	out := p.aggregated(in, a, keys, values)
+
+	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
+		return out, err
+	}
+	if a.Calls[0].Function.MultiRow {
+		return stage{}, errorf(errcode.FillFunction, "FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
+	}
+	return p.fill(q, out, keys.exprs, a.Grid)
+}
+
+// aggregated returns the stage of an aggregation.
+func (p *planner) aggregated(in *exec.Node, a *exec.Aggregation, keys, values *exprList) stage {
+	return stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(p.env.Memory, keys.exprs, windowColumns, values.exprs)}
+}
+
+// overRows plans an aggregation of the rows of q, and returns it with its input. values are the aggregates. names and
+// state, which may be nil, are selected beside them. overRows adds each of those to keys or to values.
+func (p *planner) overRows(q *query, keys, values *exprList, names []sql.Expr, state sql.Expr) (*exec.Node, *exec.Aggregation, error) {
 	empty := q.emptyGroups(values.exprs)
 	omitNull := q.omitsNullRow(values.exprs)
 	if len(values.exprs) == 0 {
 		values.add(q.placeholder(empty))
 	}
-	values.addAll(q.addImpliedKeys(keys, names.exprs))
+	values.addAll(q.addImpliedKeys(keys, names))
 
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
-	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.NotGrouped && len(q.groupBy) > 0 {
-		e.Code = errcode.NotInGroupBy
-	}
 	if err == nil && state != nil {
 		values.add(state)
 		bound, err = p.bindState(q, bound, state)
 	}
 	if err != nil {
-		return stage{}, err
+		return nil, nil, err
 	}
 	if err := q.checkElapsed(bound); err != nil {
-		return stage{}, err
+		return nil, nil, err
 	}
 
-	holding, err := p.holding(q, keys.exprs, bound)
+	holding, err := p.holding(q, keys, bound)
 	if err != nil {
-		return stage{}, err
+		return nil, nil, err
 	}
 	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty)
 	if err != nil {
-		return stage{}, err
+		return nil, nil, err
 	}
 	a.OmitNull, a.Holding = omitNull, holding
-	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(p.env.Memory, keys.exprs, windowColumns, values.exprs)}
-
-	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
-		return out, err
-	}
-	if bound[0].Function.MultiRow {
-		return stage{}, errorf(errcode.FillFunction, "FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
-	}
-	return p.fill(q, out, keys.exprs, a.Grid)
+	return in, a, nil
 }
 
 // addImpliedKeys adds the tags among names to keys if each partition lies within one table. It
@@ -91,11 +114,14 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 		switch f := src.fieldOf(e); {
 		case isCall && kindOf(c) == expr.KindAggregate:
 			if calls(expr.KindAggregate, c.Args...) {
-				return nil, errorAt(c.Pos, errcode.NestedAggregate,
-					"Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
+				return nil, nested(c)
 			}
 			if a, err = env.BindAggregate(c, src.scope); err != nil {
 				return nil, err
+			}
+
+			if a.Function.Holds {
+				a.HoldColumns(src.heldColumns(a.HeldArg))
 			}
 
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
@@ -119,6 +145,10 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 		bound = append(bound, a)
 	}
 	return bound, nil
+}
+
+func nested(c *sql.Call) error {
+	return errorAt(c.Pos, errcode.NestedAggregate, "Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
 }
 
 func notGrouped(e sql.Expr) error {
@@ -166,7 +196,9 @@ func (p *planner) aggregateInput(
 	if err != nil {
 		return nil, nil, err
 	}
-	if grid != nil && q.Window.Fill == sql.FillNone && !q.Window.AutoOffset && !interpolates(bound) {
+	// A held function reads the values around the time range itself, so its windows do not depend on that range.
+	needsNeighbors := slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.Function.Interpolates && !a.Function.Holds })
+	if grid != nil && q.Window.Fill == sql.FillNone && !q.Window.AutoOffset && !needsNeighbors {
 		q.separateWindows = grid
 	}
 
@@ -219,10 +251,15 @@ func (p *planner) grid(q *query, bound []*expr.Aggregate) (*exec.Grid, error) {
 		return nil, err
 	}
 	grid, err := exec.NewGrid(q.Window, p.env, q.span.From)
-	if err == nil && grid.Overlaps() && interpolates(bound) {
-		return nil, sql.Unsupported("HELD_AVG, TWA, ELAPSED or PREV_TS with SLIDING")
+	if err != nil {
+		return nil, err
 	}
-	return grid, err
+	for _, a := range bound {
+		if grid.Overlaps() && a.Function.Interpolates {
+			return nil, sql.Unsupported(strings.ToUpper(a.Function.Name) + " with SLIDING")
+		}
+	}
+	return grid, nil
 }
 
 // interpolates reports whether the result of a window depends on the neighboring windows.

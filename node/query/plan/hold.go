@@ -1,8 +1,10 @@
 package plan
 
 import (
+	"cmp"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -11,59 +13,160 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
-// holding plans what the calls of HELD_AVG among bound need beyond the rows of q: a second fragment finds
-// the last values before its time range. holding returns nil if there is no such call.
-func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*exec.Holding, error) {
-	now := p.env.Precision.Of(p.env.Time.Now)
-	h := &exec.Holding{Span: block.Range{From: q.span.From, To: min(q.span.To, now)}}
-	var lastValues []sql.Expr
-	var limit int64
-	for i, a := range bound {
-		if a.HoldLimit > 0 {
-			h.Calls = append(h.Calls, i)
-			lastValues = append(lastValues, &sql.Call{Name: "last", Args: a.Args})
-			limit = max(limit, a.HoldLimit)
+// This file plans the held functions and INCREASE. Beside the rows of the query, they need the nearest values
+// outside its time range. Further fragments, the edges, find these with LAST and FIRST.
+
+// isHeld reports whether e is a call of a function with expr.Function.Holds.
+func isHeld(e sql.Expr) bool {
+	return kindOf(e) == expr.KindAggregate && expr.Lookup(e.(*sql.Call).Name).Holds
+}
+
+// edge collects the calls of one exec.Edge.
+type edge struct {
+	function string // FIRST or LAST
+	calls    []sql.Expr
+	slots    []int
+}
+
+// add makes the edge find the value of e, and store it in the next slot of h.
+func (e *edge) add(h *exec.Holding, value sql.Expr) {
+	e.calls = append(e.calls, &sql.Call{Name: e.function, Args: []sql.Expr{value}})
+	e.slots = append(e.slots, h.Slots)
+	h.Slots++
+}
+
+// holding plans what the held functions among bound need beyond the rows of q. It adds the tags that they read
+// to keys. It returns nil if there is no such function.
+func (p *planner) holding(q *query, keys *exprList, bound []*expr.Aggregate) (*exec.Holding, error) {
+	first := slices.IndexFunc(bound, func(a *expr.Aggregate) bool { return a.Function.Holds })
+	if first < 0 {
+		return nil, nil
+	}
+	span, where, err := p.checkHolding(q, keys.exprs, bound[first])
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range bound {
+		if a.Input != expr.HeldResult {
+			q.addImpliedKeys(keys, q.src.fieldExprs(a.HeldArg))
 		}
 	}
 
-	switch {
-	case len(h.Calls) == 0:
-		return nil, nil
-	case q.src.table == nil:
-		return nil, sql.UnsupportedUse("HELD_AVG of a subquery or a join", "apply it to the table, inside the subquery")
-	case !q.src.identifiesTable(keys) || !q.src.perTable(keys...):
-		return nil, invalid("HELD_AVG follows the values of one table: " +
-			"write PARTITION BY tbname (dbname, tbname for several databases), " +
-			"and combine the tables in an outer query")
-	case q.Window != nil && q.Window.Kind != sql.WindowInterval:
-		return nil, sql.UnsupportedUse("HELD_AVG with this window", "use INTERVAL")
-	case slices.ContainsFunc(lastValues, q.src.readsSeveralColumns):
-		return nil, sql.UnsupportedUse("HELD_AVG of several columns",
-			"each may change in a row of its own; select HELD_AVG of each with a short INTERVAL, and combine them in an outer query")
+	h := &exec.Holding{Span: block.Range{From: span.From, To: min(span.To, p.env.Precision.Of(p.env.Time.Now))}}
+	values, lastReadings, nextReadings := &edge{function: "last"}, &edge{function: "last"}, &edge{function: "first"}
+	var limit int64
+	for i, a := range bound {
+		if !a.Function.Holds {
+			continue
+		}
+		call := exec.HeldCall{Index: i, Slot: h.Slots}
+		switch {
+		case a.HoldLimit == 0:
+			lastReadings.add(h, a.HeldArg)
+			nextReadings.add(h, a.HeldArg)
+		case a.Input == expr.HeldResult:
+			values.add(h, a.HeldArg)
+		default:
+			columns := q.src.heldColumns(a.HeldArg)
+			for _, column := range columns {
+				values.add(h, column)
+			}
+			if err := p.compileHeld(&call, a.HeldArg, q.src, keys.exprs, columns); err != nil {
+				return nil, err
+			}
+		}
+		h.Calls, limit = append(h.Calls, call), max(limit, a.HoldLimit)
 	}
 
-	_, where, err := splitTimeRange(p.env, q.src, q.where)
-	switch {
-	case err != nil:
-		return nil, err
-	case contains(q.src.isTime, where...):
-		return nil, sql.UnsupportedUse("HELD_AVG with a condition on time that is not one range",
-			"select it with INTERVAL, and choose the windows in an outer query")
+	addEdge := func(e *edge, within block.Range) error {
+		if len(e.calls) == 0 || within.From >= within.To || span.From >= span.To {
+			return nil
+		}
+		f := fragmentOf(q.src.table, e.calls, appendWithin(slices.Clip(where), q.src.time, within))
+		f.PartitionBy = keys.exprs
+		n, err := p.gather(q.src, f, route.GroupsOfRows)
+		h.Edges = append(h.Edges, exec.Edge{Node: n, Slots: e.slots, IsAfter: e == nextReadings})
+		return err
 	}
-	if err := sql.CheckHeldCondition(and(where), func(r *sql.Ref) bool { return !q.src.perTable(r) }); err != nil {
-		return nil, err
-	}
-	if h.Span.From == math.MinInt64 || q.span.From >= q.span.To {
-		return h, nil
-	}
-
 	// A value that is older than the longest limit is no longer held when the range begins. The max prevents an
 	// overflow.
-	before := block.Range{From: max(h.Span.From, math.MinInt64+limit) - limit, To: h.Span.From}
-	f := fragmentOf(q.src.table, lastValues, appendWithin(slices.Clip(where), q.src.time, before))
-	f.PartitionBy = keys
-	h.Previous, err = p.gather(q.src, f, route.GroupsOfRows)
-	return h, err
+	oldestHeld := max(span.From, math.MinInt64+limit) - limit
+	return h, cmp.Or(
+		addEdge(values, block.Range{From: oldestHeld, To: span.From}),
+		addEdge(lastReadings, block.Range{From: math.MinInt64, To: span.From}),
+		addEdge(nextReadings, block.Range{From: h.Span.To, To: math.MaxInt64}),
+	)
+}
+
+// checkHolding refuses a query in which a cannot follow the values of a table. It returns the time range of the query,
+// and its other conditions.
+func (p *planner) checkHolding(q *query, keys []sql.Expr, a *expr.Aggregate) (span block.Range, where []sql.Expr, err error) {
+	name := strings.ToUpper(a.Function.Name)
+	switch {
+	case q.src.table == nil:
+		return span, nil, sql.UnsupportedUse(name+" of a subquery, a view or a join", "apply it to the table, inside the subquery or view")
+	case !q.src.perTable(keys...):
+		return span, nil, invalid("%s follows the values of one table: PARTITION BY and GROUP BY may name only tbname and tags", name)
+	case !q.src.identifiesTable(keys):
+		return span, nil, invalid("%[1]s follows the values of one table: write PARTITION BY tbname (dbname, tbname for several "+
+			"databases), or combine the tables with SUM, AVG, MIN, MAX or COUNT, as in SUM(%[1]s(...))", name)
+	case q.Window != nil && q.Window.Kind != sql.WindowInterval:
+		return span, nil, sql.UnsupportedUse(name+" with this window", "use INTERVAL")
+	}
+
+	// q.span lacks the conditions that an outer query has pushed down.
+	if span, where, err = splitTimeRange(p.env, q.src, q.where); err != nil {
+		return span, nil, err
+	}
+	if contains(q.src.isTime, where...) {
+		return span, nil, sql.UnsupportedUse(name+" with a condition on time that is not one range",
+			"select it with INTERVAL, and choose the windows in an outer query")
+	}
+
+	isValue := func(r *sql.Ref) bool { return !q.src.perTable(r) }
+	switch tested := sql.TestedValue(and(where), isValue); {
+	case tested == nil:
+	case a.Input == expr.HeldResult && a.HoldLimit > 0:
+		err = sql.CheckHeldCondition(and(where), isValue)
+	default:
+		err = sql.UnsupportedUse(name+" with a condition on the column "+tested.Name+" in WHERE",
+			"the function would bridge the excluded rows. Put the condition into its argument, as in IF(quality = 'good', kw, NULL)")
+	}
+	return span, where, err
+}
+
+// compileHeld sets call.X to x, as a function of the keys, the row time and the held columns.
+func (p *planner) compileHeld(call *exec.HeldCall, x sql.Expr, src *source, keys, columns []sql.Expr) (err error) {
+	for _, column := range columns {
+		call.Columns = append(call.Columns, src.fieldOf(column).Column)
+	}
+	inputs := slices.Concat(keys, []sql.Expr{src.time}, columns)
+	call.X, err = p.env.Compile(x, func(e sql.Expr) (int, sql.Column, error) {
+		f := src.fieldOf(e)
+		if f == nil {
+			return -1, sql.Column{}, nil
+		}
+		return slices.IndexFunc(inputs, func(input sql.Expr) bool { return src.fieldOf(input) == f }), f.Column, nil
+	})
+	return err
+}
+
+// fieldExprs returns the distinct fields that e reads.
+func (s *source) fieldExprs(e sql.Expr) (fields []sql.Expr) {
+	for _, i := range s.fieldsIn(e) {
+		fields = append(fields, s.fields[i].expr())
+	}
+	return fields
+}
+
+// heldColumns returns the columns whose values a held function of x holds. The row time counts only if x reads no other
+// column. Otherwise a row that has a value in none of them would change x.
+func (s *source) heldColumns(x sql.Expr) []sql.Expr {
+	columns := slices.DeleteFunc(s.fieldExprs(x), func(e sql.Expr) bool { return s.perTable(e) || s.isTime(e) })
+	if len(columns) == 0 {
+		return []sql.Expr{s.time}
+	}
+	return columns
 }
 
 // withoutPreviousHeld returns the aggregates of a fragment, with HELD_AVG in place of PREV_HELD. Both have the same
@@ -71,23 +174,11 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 func withoutPreviousHeld(values []sql.Expr) []sql.Expr {
 	values = slices.Clone(values)
 	for i, e := range values {
-		if c, ok := e.(*sql.Call); ok && c.Name == "prev_held" {
+		if c, ok := e.(*sql.Call); ok && c.Name == sql.PreviousHeld {
 			mean := *c
 			mean.Name = sql.HeldAvg
 			values[i] = &mean
 		}
 	}
 	return values
-}
-
-// readsSeveralColumns reports whether e depends on more than one column that is not a tag.
-func (s *source) readsSeveralColumns(e sql.Expr) bool {
-	columns := map[string]bool{}
-	sql.Walk(e, func(e sql.Expr) bool {
-		if f := s.fieldOf(e); f != nil && !f.perTable() {
-			columns[f.Name] = true
-		}
-		return true
-	})
-	return len(columns) > 1
 }

@@ -143,10 +143,10 @@ func (r *resolver) addItem(item sql.Item) {
 	}
 
 	c, ok := item.Expr.(*sql.Call)
-	if ok && c.Name == sql.HeldAvg && len(c.Args) > 0 {
+	if ok && sql.IsHeldFigure(c.Name) && len(c.Args) > 0 {
 		if star, isStar := c.Args[0].(*sql.Star); isStar {
 			r.err = cmp.Or(r.err, sql.CheckHoldLimit(c))
-			r.addHeldAvgs(c, star)
+			r.addHeldFigures(c, star)
 			return
 		}
 	}
@@ -172,8 +172,8 @@ func (r *resolver) addItem(item sql.Item) {
 	}
 }
 
-// addHeldAvgs adds a call like c for each number and boolean among the columns of star.
-func (r *resolver) addHeldAvgs(c *sql.Call, star *sql.Star) {
+// addHeldFigures adds a call like c for each number and boolean among the columns of star.
+func (r *resolver) addHeldFigures(c *sql.Call, star *sql.Star) {
 	isSignal := func(f *field) bool {
 		hasMean := f.Type.Numeric() || f.Type == sql.TypeBool
 		return hasMean && !f.hidden && !f.perTable()
