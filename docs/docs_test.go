@@ -64,3 +64,10 @@ func TestSearchFindsFsck(t *testing.T) {
 		t.Errorf("the first hit is not %s", want)
 	}
 }
+
+func TestSearchFindsRollover(t *testing.T) {
+	const want = "data/reports#consumption-from-a-meter"
+	if hits := Index().Search("rollover"); len(hits) == 0 || hits[0].Topic != want {
+		t.Errorf("the first hit is not %s", want)
+	}
+}

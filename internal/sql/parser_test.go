@@ -371,7 +371,7 @@ func TestUnsupportedStatements(t *testing.T) {
 		"INSERT INTO st (tbname, ts) FILE 'a.csv'",
 		"CREATE STREAM s INTO b AS SELECT count(*) FROM a INTERVAL(1m)",
 		"PAUSE STREAM s",
-		"CREATE OR REPLACE VIEW v AS SELECT 1",
+		"CREATE VIEW v (a) AS SELECT 1",
 		"CREATE TOPIC t AS DATABASE d",
 		"DROP CONSUMER GROUP g ON t",
 		"CREATE AGGREGATE FUNCTION f AS 'f.so' OUTPUTTYPE INT",

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -109,7 +110,8 @@ func TestViewsAndShiftsAwaitUpgrade(t *testing.T) {
 	h := startHost(t)
 	run(t, h.engine, "CREATE TABLE t (ts TIMESTAMP, v INT)")
 	s := h.Services(0)
-	e := query.New(s.Config, upgrading{s.Cluster}, s.Services, slog.New(slog.DiscardHandler))
+	services := query.Services{Router: s.Router, Access: s.Access, Writer: s.Writer, Memory: s.Memory, Statements: memory.NewGate(1 << 20)}
+	e := query.New(s.Config, upgrading{s.Cluster}, services, slog.New(slog.DiscardHandler))
 	for _, statement := range []string{"CREATE VIEW v AS SELECT 1", "SELECT * FROM (SELECT COUNT(*) FROM t INTERVAL(8h, '06:00'))"} {
 		if _, err := answer(t.Context(), e, root, statement); !strings.Contains(fmt.Sprint(err), "must be upgraded first") {
 			t.Errorf("%s: got %v, want a refusal", statement, err)

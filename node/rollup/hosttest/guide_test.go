@@ -173,3 +173,17 @@ func TestPeakIsNotBelowMean(t *testing.T) {
 	older := quoted(t, changelog, "`(MAX.GREATEST.*?)`")
 	p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
 }
+
+// A meter gains 1 kWh in each five minutes, and 1,000 more just after a midnight. Each hour counts for its own day.
+func TestConsumptionFromSummaries(t *testing.T) {
+	t.Parallel()
+	p := startHeldPlant(t)
+	var lines []string
+	for n := range 2*288 + 1 {
+		lines = append(lines, fmt.Sprintf("pumps,pump=1 kwh=%d %d", n+1000*(n/289), p.start.Add(time.Duration(n)*5*time.Minute).UnixMilli()))
+	}
+	p.Write("plant", lines...)
+	p.createGuideStream(t, "are polled")
+	daily := strings.Replace(quoted(t, guide, `(SELECT _wstart.*INCREASE.*);`), "1n", "24h", 1)
+	p.CheckCells("SELECT kwh FROM ("+daily+") LIMIT 2", "288 1288")
+}
