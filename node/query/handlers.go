@@ -78,7 +78,9 @@ func (e *Engine) List(
 }
 
 // EachPage runs a statement on behalf of a feature, and calls visit for each page that has rows.
+// The statement reads no view.
 func (e *Engine) EachPage(ctx context.Context, s access.Session, statement string, visit func(*Result) error) error {
+	s.NoViews = true
 	result, err := e.Run(ctx, s, []byte(statement))
 	if err != nil {
 		return err

@@ -78,6 +78,13 @@ func (e *Engine) runQuery(ctx context.Context, parsed sql.Statement, c Call) (*R
 	session := c.Session
 	ctx = e.cpu.Begin(ctx, session.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
+	defer cancel()
+	if selectOf(parsed).HasShifts() {
+		if err := e.RequireLevel(waitCtx, level.Seventh); err != nil {
+			return nil, err
+		}
+	}
+
 	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(c.text)+c.viewBytes))
 	if cancel(); err != nil {
 		return nil, err
@@ -166,12 +173,6 @@ func (s *selection) shouldReroute(ctx context.Context, view *meta.View, err erro
 func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec.Node, err error) {
 	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
-
-	if selectOf(s.parsed).HasShifts() {
-		if err := s.RequireLevel(ctx, level.Seventh); err != nil {
-			return nil, err
-		}
-	}
 
 	s.horizons = &horizons{oneScan: len(names) == 1}
 	tables := map[sql.TableName]*plan.Table{}

@@ -27,7 +27,7 @@ func (e *Engine) describe(ctx context.Context, c Call, q *sql.Describe) (*Result
 	defer leave()
 
 	var schema route.Schema
-	isView, err := e.isView(ctx, qualified(s, q.Table))
+	isView, err := e.isView(ctx, s, q.Table)
 	if isView {
 		schema, err = e.viewSchema(ctx, c, q.Table)
 	} else if err == nil {

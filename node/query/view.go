@@ -43,14 +43,14 @@ func (e *Engine) expandViews(ctx context.Context, s access.Session, parsed sql.S
 	}
 
 	bytes, err = q.ExpandViews(database, within, func(name sql.TableName) (string, error) {
-		view, exists := e.cluster.View().SQLView(name)
+		view, exists := e.viewNamed(s, name)
 		if !exists {
 			return "", nil
 		}
 		if hidden, err := e.hasTable(ctx, name); hidden || err != nil {
 			return "", err
 		}
-		// The check comes first, because a later error could reveal the view's query.
+		// This check precedes that of the whole statement, because an error of the expansion could reveal the view's query.
 		need := sql.Permission{Right: sql.RightRead, On: name}
 		needs = append(needs, need)
 		return string(view.Query), e.router.RetryOnReroute(ctx, func() error { return e.access.Allow(ctx, s, parsed, need) })
@@ -65,9 +65,17 @@ func (e *Engine) readsView(s access.Session, parsed sql.Statement) bool {
 		s.Database = s.DatabaseOf(create.View)
 	}
 	return q != nil && slices.ContainsFunc(q.Tables(), func(name sql.TableName) bool {
-		_, exists := e.cluster.View().SQLView(qualified(s, name))
+		_, exists := e.viewNamed(s, name)
 		return exists
 	})
+}
+
+// viewNamed returns the view that a name may mean in a session. A table may hide it.
+func (e *Engine) viewNamed(s access.Session, name sql.TableName) (view meta.SQLView, exists bool) {
+	if s.NoViews {
+		return view, false
+	}
+	return e.cluster.View().SQLView(qualified(s, name))
 }
 
 func qualified(s access.Session, name sql.TableName) sql.TableName {
@@ -75,20 +83,26 @@ func qualified(s access.Session, name sql.TableName) sql.TableName {
 }
 
 // hasTable reports whether a table or super table has this qualified name.
-func (e *Engine) hasTable(ctx context.Context, name sql.TableName) (exists bool, err error) {
-	err = e.router.RetryOnReroute(ctx, func() error {
-		_, exists, err = e.router.LookupSuperTable(ctx, name.Database, name.Name)
+func (e *Engine) hasTable(ctx context.Context, name sql.TableName) (bool, error) {
+	err := e.router.RetryOnReroute(ctx, func() error {
+		db, err := e.router.Database(ctx, name.Database)
+		if err == nil { // unlike LookupSuperTable, this also serves a stale read
+			_, err = e.router.FetchSchema(ctx, db, route.ShardOf(name.Name, db.Groups), name.Name)
+		}
 		return err
 	})
-	return exists, err
-}
-
-// isView reports whether a qualified name is that of a view, and of no table.
-func (e *Engine) isView(ctx context.Context, name sql.TableName) (bool, error) {
-	if _, exists := e.cluster.View().SQLView(name); !exists {
+	if outcome.HasCodeOf(err, route.NoTableError("")) {
 		return false, nil
 	}
-	hidden, err := e.hasTable(ctx, name)
+	return err == nil, err
+}
+
+// isView reports whether a name is that of a view, and of no table.
+func (e *Engine) isView(ctx context.Context, s access.Session, name sql.TableName) (bool, error) {
+	if _, exists := e.viewNamed(s, name); !exists {
+		return false, nil
+	}
+	hidden, err := e.hasTable(ctx, qualified(s, name))
 	return !hidden && err == nil, err
 }
 
@@ -111,9 +125,6 @@ func (e *Engine) createView(ctx context.Context, c Call, q *sql.CreateView) erro
 		return err
 	}
 	name := qualified(c.Session, q.View)
-	if _, err := e.router.Database(ctx, name.Database); err != nil {
-		return err
-	}
 	switch taken, err := e.hasTable(ctx, name); {
 	case err != nil:
 		return err
@@ -131,9 +142,6 @@ func (e *Engine) createView(ctx context.Context, c Call, q *sql.CreateView) erro
 // dropView runs DROP VIEW.
 func (e *Engine) dropView(ctx context.Context, s access.Session, q *sql.DropView) error {
 	name := qualified(s, q.View)
-	if _, err := e.router.Database(ctx, name.Database); err != nil {
-		return err
-	}
 	hidden, err := e.hasTable(ctx, name)
 	if err != nil {
 		return err
@@ -247,6 +255,8 @@ func (e *Engine) withViewHint(err error, s access.Session, parsed sql.Statement)
 	case *sql.Select, *sql.Explain, *sql.CreateView:
 	case *sql.InsertSelect:
 		names = append(names, q.Table)
+	case sql.Change:
+		names = append(names, q.Target())
 	case *sql.DropTable:
 		for _, t := range q.Tables {
 			names = append(names, t.Table)

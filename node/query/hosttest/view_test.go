@@ -82,9 +82,18 @@ func scansAllHistory(line string) bool {
 	})
 }
 
-func TestViewLength(t *testing.T) {
+func TestViewColumnsAndLength(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
+	h.Exec("CREATE TABLE d.t (ts TIMESTAMP, s VARCHAR(5))", "CREATE VIEW d.v AS SELECT LAST(s) AS s, COUNT(*) FROM t INTERVAL(1h)")
+	check(t, h.gateway, root, "DESCRIBE v", "s VARCHAR 5 , count(*) BIGINT 8 ")
+
+	// Alarms read as root, so they must not find a view in place of their table.
+	err := h.engine.EachPage(t.Context(), root, "SELECT * FROM v", func(*query.Result) error { return nil })
+	if !strings.Contains(fmt.Sprint(err), "Table does not exist") {
+		t.Errorf("a feature's query of a view: got %v", err)
+	}
+
 	padded := func(bytes int) string { return "SELECT" + strings.Repeat(" ", bytes-len("SELECT1")) + "1" }
 	check(t, h.engine, root, "CREATE VIEW long AS "+padded(sql.MaxViewBytes+1), "0x0219 at most 8192")
 	check(t, h.engine, root, "CREATE VIEW long AS "+padded(sql.MaxViewBytes), "0")
