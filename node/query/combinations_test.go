@@ -15,7 +15,7 @@ var queryParts = []string{
 	"SELECT|SELECT|SELECT|SELECT|SELECT DISTINCT|SELECT TAGS|EXPLAIN ANALYZE SELECT",
 	"*|v|site|1|NULL|RAND()|COUNT(*)|COUNT(site)|SUM(NULL)|AVG(v) + 1|MAX(v)|MIN(site)|LAST(*)|FIRST(s)|LAST_ROW(v)|LAST(tbname)|TOP(v, 2)|UNIQUE(s)|" +
 		"TAIL(v, 2)|SAMPLE(v, 2)|MODE(s)|PERCENTILE(v, 50)|APERCENTILE(v, 50)|HYPERLOGLOG(s)|HISTOGRAM(v, 'user_input', '[1,9]', 0)|TWA(v)|" +
-		"PREV_HELD(v, 1d)|HELD_AVG(v, 1d)|" +
+		"PREV_HELD(v, 1d)|HELD_AVG(v, 1d)|HELD_LONGEST(v > site AND s > 'a', 9a)|INCREASE(v, 0)|MAX(HELD_STARTS(v, 5a))|" +
 		"IRATE(v)|ELAPSED(ts)|PREV_TS(v)|HELD_AVG(*, 5a)|LEASTSQUARES(v, 1, 1)|DIFF(v)|CSUM(v)|MAVG(v, 2)|STATECOUNT(v, 'GT', 3)|INTERP(v)",
 	"|||, tbname|, site|, ts|, s|, 'x'|, _wstart|, _rowts|, _qstart|, COUNT(*)|, LAST(v)|, site + 1",
 	"FROM st|FROM st|FROM r0|FROM cc|FROM (SELECT tbname, * FROM st)|FROM (SELECT v, s, site FROM r0 ORDER BY v)|" +

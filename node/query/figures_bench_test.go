@@ -1,0 +1,101 @@
+package query
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// BenchmarkFigures measures the daily figures of 8 pumps, each with a row every 10 seconds for 30 days. It reports the CPU
+// time of each function, and its ratio to that of HELD_AVG on the same column, and to that of a nested query for the
+// same figure. The targets are at most 2 and below 1.
+func BenchmarkFigures(b *testing.B) {
+	e, where := createPumps(b, 8, 30)
+	from := " FROM pumps WHERE " + where + " PARTITION BY tbname"
+	daily := func(call string) string { return "SELECT _wstart, " + call + from + " INTERVAL(1d)" }
+	perDay := func(outer, inner string) string {
+		return "SELECT _wstart, " + outer + " FROM (SELECT tbname AS t, " + inner + ") PARTITION BY t INTERVAL(1d)"
+	}
+	hourly := "_wstart, HELD_AVG(kw, 2d) AS x" + from + " INTERVAL(1h)"
+	extremes := func(name string) string {
+		return perDay(name+"(x)", fmt.Sprintf("_wstart, IF(PREV_HELD(kw, 2d) > %[1]s(kw), PREV_HELD(kw, 2d), %[1]s(kw)) AS x", name)+from+" INTERVAL(1d)")
+	}
+
+	for _, c := range []struct{ name, query, column, nested string }{
+		{"total", daily("HELD_TOTAL(kw, 2d)"), "kw", perDay("SUM(x)", hourly)},
+		{"min", daily("HELD_MIN(kw, 2d)"), "kw", extremes("MIN")},
+		{"max", daily("HELD_MAX(kw, 2d)"), "kw", extremes("MAX")},
+		{"starts", daily("HELD_STARTS(run, 2d)"), "run", perDay("SUM(IF(x = 1, 1, 0))", "ts, DIFF(run) AS x"+from)},
+		{"longest", daily("HELD_LONGEST(run, 2d)"), "run",
+			"SELECT t, MAX(n) FROM (SELECT t, x, COUNT(*) AS n FROM (SELECT _wstart, tbname AS t, HELD_AVG(run, 2d) > 0 AS x" + from +
+				" INTERVAL(1m)) PARTITION BY t STATE_WINDOW(x)) WHERE x GROUP BY t"},
+		{"increase", daily("INCREASE(total, 100000)"), "total", perDay("SUM(x)", "ts, DIFF(total, 1) AS x"+from)},
+		{"across", "SELECT _wstart, SUM(HELD_TOTAL(kw, 2d)) FROM pumps WHERE " + where + " INTERVAL(1d)", "kw",
+			"SELECT _wstart, SUM(x) FROM (SELECT " + hourly + ") INTERVAL(1d)"},
+		{"columns", daily("HELD_TOTAL(IF(run, kw, 0), 2d)"), "IF(kw > 5, kw, 0)",
+			perDay("SUM(x)", "_wstart, HELD_AVG(run, 2d) * HELD_AVG(kw, 2d) AS x"+from+" INTERVAL(1m)")},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			var spent [3]time.Duration
+			for b.Loop() {
+				for i, statement := range []string{c.query, daily("HELD_AVG(" + c.column + ", 2d)"), c.nested} {
+					before := cpuTime(b)
+					run(b, e, statement)
+					spent[i] += cpuTime(b) - before
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(1000*spent[0].Seconds()/float64(b.N), "cpu-ms")
+			b.ReportMetric(spent[0].Seconds()/spent[1].Seconds(), "of-HELD_AVG")
+			b.ReportMetric(spent[0].Seconds()/spent[2].Seconds(), "of-nested")
+		})
+	}
+}
+
+// createPumps writes the files of the super table pumps. It returns a condition on the time that omits the first day.
+func createPumps(b *testing.B, pumps, days int) (e *Engine, where string) {
+	const rowsPerDay, dayMillis = 8640, 86_400_000
+	host, e := newHostPair(b, 0, 0)
+	run(b, e, "CREATE STABLE pumps (ts TIMESTAMP, run BOOL, kw DOUBLE, total BIGINT) TAGS (hall INT)")
+	columns := []sql.Column{{Name: "run", Type: sql.TypeBool}, {Name: "kw", Type: sql.TypeDouble}, {Name: "total", Type: sql.TypeBigInt}}
+	first, random := (start/dayMillis-int64(days))*dayMillis, rand.New(rand.NewPCG(1, 2))
+
+	for pump := range pumps {
+		name := fmt.Sprint("p", pump)
+		run(b, e, "CREATE TABLE "+name+" USING pumps TAGS (1)")
+		v := host.replicas[route.ShardOf(name, host.view.Databases[0].Groups)]
+		for day := range days {
+			r := sql.NewRows(columns, rowsPerDay)
+			for n := int64(day * rowsPerDay); r.Len() < rowsPerDay; n++ {
+				r.Timestamps = append(r.Timestamps, first+n*dayMillis/rowsPerDay)
+				r.Columns[0].AppendInt(n / 500 % 2)
+				r.Columns[1].Floats = append(r.Columns[1].Floats, float64(random.IntN(500))/10)
+				r.Columns[2].AppendInt(7 * n % 100_000)
+			}
+			if _, err := v.Write(b.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: name, Rows: r}}}}); err != nil {
+				b.Fatal(err)
+			}
+		}
+	}
+	for _, v := range host.replicas {
+		if err := v.FlushAndCompact(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+	}
+	return e, fmt.Sprintf("ts >= %d AND ts < %d", first+dayMillis, first+int64(days)*dayMillis)
+}
+
+// cpuTime returns the CPU time of the process, which other load on the machine hardly changes.
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
