@@ -155,7 +155,7 @@ which a working device is silent. The value from before the time range counts to
 
 - A NULL in a column replaces nothing. Each column is held by itself, so x may combine columns that arrive in
   different rows, such as a reading and its quality. x may also use tags.
-- The time is *unknown* while x is NULL, NaN or infinite, or while one of its columns has no held value. That is
+- The time is *unknown* while x is NULL, or while one of its columns has no held value. That is
   so even if OR would not need that column.
 - x is a number or a condition. Any number but 0 is true, and true counts as 1.
 - x is computed again only when one of its columns has a value. Within x, the timestamp is that of this row.

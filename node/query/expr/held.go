@@ -173,7 +173,7 @@ func newHeldCurves(f figure, a *Aggregate) *heldCurves {
 
 // hold returns a value that is held from the time since.
 func (a *heldCurves) hold(value float64, isNull bool, since int64) Held {
-	if isNull || !isFinite(value) && a.input != HeldResult {
+	if isNull {
 		return NotHeld
 	}
 	return Held{value, lapse(since, a.limit)}

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -23,15 +22,20 @@ func isHeld(e sql.Expr) bool {
 
 // edge collects the calls of one exec.Edge.
 type edge struct {
-	function string // FIRST or LAST
-	calls    []sql.Expr
-	slots    []int
+	isAfter bool
+	within  block.Range
+	where   []sql.Expr // beside those of the query
+	calls   []sql.Expr
+	slots   []int
 }
 
-// add makes the edge find the value of e, and store it in the next slot of h.
-func (e *edge) add(h *exec.Holding, value sql.Expr) {
-	e.calls = append(e.calls, &sql.Call{Name: e.function, Args: []sql.Expr{value}})
-	e.slots = append(e.slots, h.Slots)
+// add makes the edge find the nearest value of x, and store it in the next slot of h.
+func (e *edge) add(h *exec.Holding, x sql.Expr) {
+	name := "last"
+	if e.isAfter {
+		name = "first"
+	}
+	e.calls, e.slots = append(e.calls, &sql.Call{Name: name, Args: []sql.Expr{x}}), append(e.slots, h.Slots)
 	h.Slots++
 }
 
@@ -53,8 +57,38 @@ func (p *planner) holding(q *query, keys *exprList, bound []*expr.Aggregate) (*e
 	}
 
 	h := &exec.Holding{Span: block.Range{From: span.From, To: min(span.To, p.env.Precision.Of(p.env.Time.Now))}}
-	values, lastReadings, nextReadings := &edge{function: "last"}, &edge{function: "last"}, &edge{function: "first"}
-	var limit int64
+	edges, err := p.addHeldCalls(h, q.src, keys.exprs, bound)
+	if err != nil || span.From >= span.To {
+		return h, err
+	}
+
+	for _, e := range edges {
+		if len(e.calls) == 0 || e.within.From >= e.within.To {
+			continue
+		}
+		f := fragmentOf(q.src.table, e.calls, appendWithin(slices.Concat(where, e.where), q.src.time, e.within))
+		f.PartitionBy = keys.exprs
+		n, err := p.gather(q.src, f, route.GroupsOfRows)
+		if err != nil {
+			return nil, err
+		}
+		h.Edges = append(h.Edges, exec.Edge{Node: n, Slots: e.slots, IsAfter: e.isAfter})
+	}
+	return h, nil
+}
+
+// addHeldCalls adds the held functions among bound to h, and returns the edges that fill their slots.
+func (p *planner) addHeldCalls(h *exec.Holding, src *source, keys []sql.Expr, bound []*expr.Aggregate) ([]*edge, error) {
+	values := &edge{within: block.Range{From: h.Span.From, To: h.Span.From}}
+	edges := []*edge{values}
+	addReadings := func(where ...sql.Expr) []*edge {
+		before := &edge{within: block.Range{From: math.MinInt64, To: h.Span.From}, where: where}
+		after := &edge{within: block.Range{From: h.Span.To, To: math.MaxInt64}, where: where, isAfter: true}
+		edges = append(edges, before, after)
+		return []*edge{before, after}
+	}
+	plainReadings := addReadings()
+
 	for i, a := range bound {
 		if !a.Function.Holds {
 			continue
@@ -62,40 +96,56 @@ func (p *planner) holding(q *query, keys *exprList, bound []*expr.Aggregate) (*e
 		call := exec.HeldCall{Index: i, Slot: h.Slots}
 		switch {
 		case a.HoldLimit == 0:
-			lastReadings.add(h, a.HeldArg)
-			nextReadings.add(h, a.HeldArg)
+			readings := plainReadings
+			if condition := p.hasReading(src, a.HeldArg); condition != nil {
+				readings = addReadings(condition)
+			}
+			for _, e := range readings {
+				e.add(h, a.HeldArg)
+			}
 		case a.Input == expr.HeldResult:
 			values.add(h, a.HeldArg)
 		default:
-			columns := q.src.heldColumns(a.HeldArg)
+			columns := src.heldColumns(a.HeldArg)
 			for _, column := range columns {
 				values.add(h, column)
 			}
-			if err := p.compileHeld(&call, a.HeldArg, q.src, keys.exprs, columns); err != nil {
+			if err := p.compileHeld(&call, a.HeldArg, src, keys, columns); err != nil {
 				return nil, err
 			}
 		}
-		h.Calls, limit = append(h.Calls, call), max(limit, a.HoldLimit)
+		h.Calls = append(h.Calls, call)
+
+		// A value that is older than the longest limit is no longer held when the range begins. The max prevents an
+		// overflow.
+		values.within.From = min(values.within.From, max(h.Span.From, math.MinInt64+a.HoldLimit)-a.HoldLimit)
+	}
+	return edges, nil
+}
+
+// hasReading returns a condition that is true for each row in which a computed x has a value, or nil if it knows none.
+// With it, an edge skips the blocks without the columns of x, as it does for a plain column. Otherwise it would
+// decode the whole history of each table that lacks them.
+func (p *planner) hasReading(src *source, x sql.Expr) (condition sql.Expr) {
+	if src.fieldOf(x) != nil {
+		return nil
+	}
+	columns := src.heldColumns(x)
+	ofNulls := sql.Rewrite(x, func(e sql.Expr) sql.Expr {
+		if src.fieldOf(e) != nil && !src.perTable(e) && !src.isTime(e) {
+			return &sql.Literal{}
+		}
+		return nil
+	})
+	if v, isConstant := constant(p.env, ofNulls); !isConstant || !v.IsNull() {
+		return nil
 	}
 
-	addEdge := func(e *edge, within block.Range) error {
-		if len(e.calls) == 0 || within.From >= within.To || span.From >= span.To {
-			return nil
-		}
-		f := fragmentOf(q.src.table, e.calls, appendWithin(slices.Clip(where), q.src.time, within))
-		f.PartitionBy = keys.exprs
-		n, err := p.gather(q.src, f, route.GroupsOfRows)
-		h.Edges = append(h.Edges, exec.Edge{Node: n, Slots: e.slots, IsAfter: e == nextReadings})
-		return err
+	condition = &sql.IsNull{X: columns[0], Not: true}
+	for _, column := range columns[1:] {
+		condition = &sql.Binary{Op: sql.OpOr, X: condition, Y: &sql.IsNull{X: column, Not: true}}
 	}
-	// A value that is older than the longest limit is no longer held when the range begins. The max prevents an
-	// overflow.
-	oldestHeld := max(span.From, math.MinInt64+limit) - limit
-	return h, cmp.Or(
-		addEdge(values, block.Range{From: oldestHeld, To: span.From}),
-		addEdge(lastReadings, block.Range{From: math.MinInt64, To: span.From}),
-		addEdge(nextReadings, block.Range{From: h.Span.To, To: math.MaxInt64}),
-	)
+	return condition
 }
 
 // checkHolding refuses a query in which a cannot follow the values of a table. It returns the time range of the query,
