@@ -25,9 +25,10 @@ type Call struct {
 	// must call it before it runs statements of its own, which could wait for these. It is idempotent.
 	Release func()
 
-	parsed  sql.Statement
-	text    string
-	matches patternMatches
+	parsed    sql.Statement
+	text      string
+	matches   patternMatches
+	viewBytes int // of the queries of the views in parsed
 }
 
 type (
@@ -77,7 +78,9 @@ func (e *Engine) List(
 }
 
 // EachPage runs a statement on behalf of a feature, and calls visit for each page that has rows.
+// The statement reads no view.
 func (e *Engine) EachPage(ctx context.Context, s access.Session, statement string, visit func(*Result) error) error {
+	s.NoViews = true
 	result, err := e.Run(ctx, s, []byte(statement))
 	if err != nil {
 		return err
