@@ -16,11 +16,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
-// These tests follow the rollup guide, the changelog, and the advice of errors about HELD_AVG.
+// These tests follow the rollup guide, the page on older data, and the advice of errors about HELD_AVG.
 
 const (
 	guide     = "guides/data/rollups.md"
-	changelog = "older-releases.md"
+	olderData = "reference/older-data.md"
 )
 
 // quoted returns the first text of a page that matches pattern, or its group if it has one.
@@ -106,8 +106,8 @@ func TestChangelogRepairsFalseHours(t *testing.T) {
 	p.Exec("DROP STREAM hourly", strings.Replace(shown, "366d", "1h", 1))
 	awaitReady(p.Cluster)
 
-	ends := p.Query(quoted(t, changelog, "`(SELECT tbname, LAST.*?history.*?)`"))
-	remove := quoted(t, changelog, "`(DELETE FROM history.pumps WHERE tbname.*?)`")
+	ends := p.Query(quoted(t, olderData, "`(SELECT tbname, LAST.*?history.*?)`"))
+	remove := quoted(t, olderData, "`(DELETE FROM history.pumps WHERE tbname.*?)`")
 	for i := range ends.Data {
 		p.Exec(strings.NewReplacer("TABLE", ends.Text(i, 0), "TIME", ends.Text(i, 1)).Replace(remove))
 	}
@@ -170,7 +170,7 @@ func TestPeakIsNotBelowMean(t *testing.T) {
 	p.Exec("DROP STREAM hourly")
 	child := p.Query("SELECT TAGS tbname FROM history.oven").Text(0, 0)
 	p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))
-	older := quoted(t, changelog, "`(MAX.GREATEST.*?)`")
+	older := quoted(t, olderData, "`(MAX.GREATEST.*?)`")
 	p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
 }
 
