@@ -203,6 +203,7 @@ func writeLines(ctx context.Context, w *schemaless.Writer, s access.Session, lin
 	if unit == 0 {
 		return 0, &statusError{http.StatusBadRequest, "precision must be ns, us, ms, s, m or h"}
 	}
+	convertLineEnds(lines)
 	return w.Write(ctx, s, protocol, len(lines), func(b *schemaless.Batch) error {
 		hasEscapes := bytes.IndexByte(lines, '\\') >= 0
 		names := unescaper{batch: b}

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
@@ -88,7 +89,7 @@ func cut(b []byte, separator byte) (before, after []byte, found bool) {
 	}
 }
 
-var newline = []byte{'\n'}
+var newline, byteOrderMark = []byte{'\n'}, []byte(textfile.Mark)
 
 // next moves to the next line that is neither empty nor a comment, and reports whether there is one.
 func (p *parser) next() bool {
@@ -97,6 +98,7 @@ func (p *parser) next() bool {
 		if p.line > 1 {
 			_, p.rest, _ = bytes.Cut(p.rest, newline)
 		}
+		p.rest = bytes.TrimPrefix(p.rest, byteOrderMark) // each of several joined files may have one
 		if p.skipBlanks() && p.rest[0] != '#' {
 			return true
 		}
