@@ -128,13 +128,38 @@ func Equal(a, b Expr) bool {
 func equalWhen(a, b When) bool { return Equal(a.Cond, b.Cond) && Equal(a.Result, b.Result) }
 
 // Tables returns every table that s reads, at any depth, from left to right and with repeats.
-// Authorization relies on it. Expressions cannot contain queries, so they are not searched.
+// An expanded view stands for its tables. Authorization relies on it. Expressions cannot contain queries,
+// so they are not searched.
 func (s *Select) Tables() []TableName {
 	tables := s.From.tables()
 	for _, u := range s.Unions {
 		tables = append(tables, u.Query.Tables()...)
 	}
 	return tables
+}
+
+// Selects calls visit for s, and then for the queries in its FROM and its UNION, at any depth.
+func (s *Select) Selects(visit func(*Select)) {
+	visit(s)
+	for _, from := range s.From.Leaves() {
+		if from.Query != nil {
+			from.Query.Selects(visit)
+		}
+	}
+	for _, u := range s.Unions {
+		u.Query.Selects(visit)
+	}
+}
+
+// Leaves returns the tables and subqueries that s joins, or s itself. s may be nil.
+func (s *Source) Leaves() []*Source {
+	switch {
+	case s == nil:
+		return nil
+	case s.Join != nil:
+		return append(s.Join.Left.Leaves(), s.Join.Right.Leaves()...)
+	}
+	return []*Source{s}
 }
 
 // Exprs calls visit for the expression of each clause of s and of its subqueries. Some may be nil.
