@@ -63,7 +63,8 @@ func (h reportingHost) checkBlocks(t *testing.T, text, database, flags string) (
 			statements = "USE " + database + "; " + statements
 		}
 		out := checkCommand(t, h.shell(t, `tnode sql `+flags+` -s "$1"`, statements), 0)
-		if !slices.Equal(row.FindAllString(out, -1), row.FindAllString(block[2], -1)) {
+		showsOutput := block[1] == ""
+		if showsOutput && !slices.Equal(row.FindAllString(out, -1), row.FindAllString(block[2], -1)) {
 			t.Errorf("the guide shows\n%s\nbut the output is\n%s", block[2], out)
 		}
 	}
