@@ -110,7 +110,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 
 	complete := err == nil && missingErr() == nil
-	streamsErr := errors.Join(r.createStreams(ctx, complete), r.createAlarms(ctx))
+	streamsErr := errors.Join(r.createStreams(ctx, complete), r.createAlarms(ctx), r.createViews(ctx))
 	r.setDegrade(ctx)
 	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
 		t.printf("Schema changed: %s", statement)
