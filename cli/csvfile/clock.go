@@ -1,9 +1,7 @@
 package csvfile
 
 import (
-	"context"
-
-	"github.com/cespare/xxhash/v2"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -20,16 +18,18 @@ type sequenceKey struct {
 	change int64  // sql.ClockChange.At
 }
 
-// noteOrder adds r, which has its time, to c.sequences.
+// noteOrder adds r, a valid row with a local time, to c.sequences. The survey calls it for the whole file,
+// so a resumed import gives each line the same time.
 func (c *csvCodec) noteOrder(r *row) {
+	if c.times.zone == time.UTC {
+		return
+	}
 	change, isNear := sql.ChangeNear(r.time, c.times.zone, c.times.precision)
-	if !r.local || !isNear {
+	if !isNear {
 		return
 	}
-	if _, err := c.readValues(r); err != nil { // the line will be rejected
-		return
-	}
-	key := sequenceKey{xxhash.Sum64String(r.table), change.At}
+	c.repeats = c.repeats || r.repeated
+	key := sequenceKey{r.table, change.At}
 	if c.sequences[key] == nil {
 		if len(c.sequences) == maxSequences {
 			return
@@ -39,25 +39,11 @@ func (c *csvCodec) noteOrder(r *row) {
 	c.sequences[key].Add(change, r.line, r.time, r.repeated)
 }
 
-// readOrder sets c.sequences from the whole file, so a resumed import gives each line the same time.
-func (c *csvCodec) readOrder(ctx context.Context) error {
-	if start, _ := c.times.now.In(c.times.zone).ZoneBounds(); start.IsZero() { // a fixed offset
-		return nil
-	}
-	c.sequences = map[sequenceKey]*sql.ClockOrder{}
-	return c.eachRecord(ctx, func(rec record) (bool, error) {
-		if r := (&row{record: rec}); r.fault == nil && c.readTime(r) == nil {
-			c.noteOrder(r)
-		}
-		return true, nil
-	})
-}
-
 // resolveRepeated moves r to the later instant of its repeated time if the order says so. It returns
 // false if the order does not decide.
 func (c *csvCodec) resolveRepeated(r *row) bool {
 	change, _ := sql.ChangeNear(r.time, c.times.zone, c.times.precision)
-	order := c.sequences[sequenceKey{xxhash.Sum64String(r.table), change.At}]
+	order := c.sequences[sequenceKey{r.table, change.At}]
 	if order == nil {
 		return false
 	}

@@ -7,13 +7,14 @@
 // checkpoint and continues from there. An import then repeats at most one batch, which is harmless,
 // because a row replaces the row with the same timestamp.
 //
-// An import reads its input several times, with bounded memory:
+// An import reads its input three times, with bounded memory:
 //
 //  1. to verify it, and to compute the checksum that identifies it (input.go);
-//  2. with --create, to infer the types of the columns (infer.go), or else to measure its texts (widen.go);
-//  3. with --timezone, to find the order of the lines where the clocks go back (clock.go);
-//  4. until a line shows that the flags fit the file (prepare.go);
-//  5. to store the lines (import.go), and to count the distinct rows among them (summary.go).
+//  2. to decide how it is written, to infer types, and to check it, before anything is changed (survey.go);
+//  3. to store the lines (send.go).
+//
+// The second pass is repeated if it learns something that changes the meaning of earlier lines, and to
+// correct the summary if the host has rejected lines.
 package csvfile
 
 import (

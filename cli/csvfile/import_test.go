@@ -27,11 +27,11 @@ import (
 func newTestImporter(t *testing.T, content []byte, o Options) (*importer, error) {
 	path := filepath.Join(t.TempDir(), "f")
 	os.WriteFile(path, content, 0o600)
-	m := &importer{Job: Job{Table: sql.TableName{Database: "d", Name: "t"}, Format: comma, Log: io.Discard}, Options: o}
+	m := &importer{Job: Job{Table: sql.TableName{Database: "d", Name: "t"}, Log: io.Discard}, Options: o}
 	m.times = testTimes(o.TimeFormat, cmp.Or(o.Zone, time.UTC))
-	m.cells = cellReader{format: comma, times: m.times, nulls: o.Nulls}
-	m.summary.keys = keySorter{rejects: path, runKeys: 3}
-	t.Cleanup(m.summary.keys.close)
+	m.db = database{precision: sql.Millisecond, zone: time.UTC}
+	m.Rejects = path + ".rejected"
+	t.Cleanup(func() { m.summary.keys.close() })
 	var err error
 	if m.in, err = openInput(t.Context(), path, path+".rejected", o.Encoding); err == nil {
 		t.Cleanup(func() { m.in.file.Close() })
@@ -47,9 +47,8 @@ func dryCreate(t *testing.T, content []byte, o Options) (string, error) {
 		return "", err
 	}
 	var out strings.Builder
-	c := &csvCodec{importer: m}
-	m.codec, m.Log = c, &out
-	if err = c.createTable(t.Context()); err == nil {
+	m.Log = &out
+	if err = newCSVCodec(m).createTable(t.Context()); err == nil {
 		err = m.dryRun(t.Context())
 	}
 	return fmt.Sprint(out.String(), err), err
@@ -79,26 +78,60 @@ func TestInfer(t *testing.T) {
 		{file: column("1", "A1", "B2"), want: "v VARCHAR(16))"},
 		{file: column("NaN", "NaN", "1.5"), want: `line 2 has "NaN" among numbers`},
 		{file: column("NA", "1.5"), options: Options{Nulls: []string{"NA"}}, want: "v DOUBLE"},
-		{file: column("1", `"1,5"`), want: "use --decimal-comma"},
-		{file: column("1", `"1,234.5"`), want: "without units and thousands separators"},
-		{file: column("1", "-5 bar"), want: "without units and thousands separators"},
-		{file: column("K\xf6ln"), want: "line 2 of"},
+		{file: column("1", `"1,5"`), want: "Assuming decimal commas"},
+		{file: column("1", `"1,315"`), want: "--decimal-comma if it has three decimals, or --decimal-comma=false if it is 1315"},
+		{file: column("1", `"1,315"`), options: Options{DecimalGiven: true}, want: " 1315\n"},
+		{file: column(append(slices.Repeat([]string{`"1,315"`}, 3000), "2.5")...), want: " 1315\n"},
+		{file: column(append(slices.Repeat([]string{`"1,315"`}, 3000), `"2,5"`)...), want: " 1.315\n"},
+		{file: column("1.315", "1.316", `"2,5"`), want: "may be two numbers"},
+		{file: column("1.5", `"2,5"`), want: `line 2 has "1.5", but line 3 has "2,5"`},
+		{file: column("1.5", "1.5", `"2,5"`), want: "another decimal separator"},
+		{file: "ts;v\n" + day + ";1.315", want: "may be two numbers"},
+		{file: column("192.168.100.200"), want: "v VARCHAR(16)"},
+		{file: column("NaN", "NaN"), want: "use --null 'NaN'"},
+		{file: column("NaN", "n/a", "-", "1"), want: "use --null 'NaN' --null 'n/a' --null '-'"},
+		{file: column("9 kWh", "10 kWh"), want: "without units"},
+		{file: column("9%", "10%"), want: "without units"},
+		{file: column("$9.50", "−3", "21.5°C"), want: "without units"},
+		{file: column("12A", "12B"), want: "v VARCHAR(16))"},
+		{file: column("false", "true", "0"), want: "v BOOL"},
+		{file: column("false", "2"), want: "with --true"},
+		{file: column("off", "2"), options: Options{False: []string{"OFF"}}, want: "v DOUBLE"},
+		{file: column("Running", "Stopped"), options: Options{True: []string{"Running"}, False: []string{"Stopped"}}, want: "v BOOL"},
+		{file: column("1", `"1,234.5"`), want: " 1234.5\n"},
+		{file: column("1", "-5 bar"), want: "without units"},
+		{file: column("K\xf6ln"), want: "line 2 is not in UTF-8"},
 		{file: "ts,v\ns,m/s\n" + day + ",1", want: "v DOUBLE"},
 		{file: ",Flow (m³/h),T,t,TS ,\n" + day + ",1,1,1,1,1", options: Options{TimeColumns: []string{"column1"}},
-			want: "(ts TIMESTAMP, flow_m3_h DOUBLE, t DOUBLE, t_2 DOUBLE, ts_2 DOUBLE, column6 DOUBLE)"},
+			want: "(ts TIMESTAMP, flow_m3_h DOUBLE, `T` DOUBLE, t DOUBLE, ts_2 DOUBLE, column6 DOUBLE)"},
 		{file: "ts," + strings.Repeat("Line ", 30) + "Temp\n" + day + ",1", want: "line_temp DOUBLE"},
 		{file: "ts,Line2.Temp,Line2.Temp,Temp. (C)\n" + day + ",1,2,3", want: "`Line2.Temp` DOUBLE, line2_temp DOUBLE, temp_c DOUBLE"},
-		{file: "ts,T,t\n" + day + ",,1", want: "(ts TIMESTAMP, t_2 DOUBLE)"},
-		{file: "Day,Clock,v\n" + day + ",08:00,1", want: "--time-column day,clock"},
+		{file: "ts,T,t\n" + day + ",,1", want: "(ts TIMESTAMP, t DOUBLE)"},
+		{file: "Day,Clock,v\n" + day + ",08:00,1", want: "2026-03-01T08:00:00Z"},
+		{file: "Start,End,v\n" + day + " 08:00," + day + " 08:15,1", want: "--time-column start or --time-column end"},
+		{file: "Start,End,v\n14.03.2026 08:00,14.03.2026 08:15,1", options: Options{TimeColumns: []string{"start"}}, want: "`end` TIMESTAMP"},
+		{file: "ts,due\n" + day + ",14.03.2026", want: "due VARCHAR"},
+		{file: "ts,v\n03/04/2026,1\n04/04/2026,1", want: "'%d/%m/%Y' (3 April 2026) or '%m/%d/%Y' (4 March 2026)"},
+		{file: "ts,v\n" + strings.Repeat("03/04/2026,1\n", 3000) + "03/13/2026,1", want: "from 2026-03-04T"},
+		{file: "ts,v\n13/04/2026,1\n04/13/2026,1", want: "line 2 has the day first"},
+		{file: "ts,v\n03/04/2026,1\n14.03.2026,1", want: "whether the day or the month"},
+		{file: "Meter,A12\nWhen,kWh\n" + day + ",1", want: "--skip-lines 0 or --skip-lines 1"},
+		{file: "Meter,A12\n\nWhen,kWh\n" + day + ",1", want: "kwh DOUBLE"},
+		{file: strings.Repeat("# note\n", 3000) + "Time,1.8.0,2.8.0\n" + day + ",1,2", want: "`2_8_0` DOUBLE"},
+		{file: "ts,a,b\n" + day + ",1,5,\n2026-03-02,1,\n2026-03-03,1,2", want: "line 2: found 4 fields"},
+		{file: "ts,a,b\n" + day + ",1,2\nts,b,c\n2026-03-02,2,3", want: "line 3 seems to be a header"},
+		{file: "ts,a,b\n" + day + ",1,2\nWhen,x,y\n2026-03-02,2,3", want: "line 3 seems to be a header"},
+		{file: "ts,a,b\n" + day + ",1,2ts,b,a\n2026-03-02,2,3", want: "line 2 seems to be a header"},
+		{file: "ts,v\n" + day + ",1\nERROR,timeout\n2026-03-02,2\nTotal,3", want: "2 lines would be rejected"},
 		{file: day + ",1\n" + day + ",2", want: "supply one with --header"},
-		{file: "ts;v\n" + day + ";1", want: "--delimiter ';'"},
-		{file: "\"ts\";\"v\"\r\n" + day + ";1", want: "--delimiter ';'"},
-		{file: "\"ts\"\t\"a;b\"\n" + day + "\t1", want: "--delimiter 'tab'"},
-		{file: "\"ts\"|\"v\"\n", want: "--delimiter '|'"},
-		{file: "ts;\"Flow, total\"\n" + day + ";1", want: "--delimiter ';'"},
+		{file: "ts;v\n" + day + ";1", want: "Assuming the delimiter ';'"},
+		{file: "\"ts\";\"v\"\r\n" + day + ";1", want: "Assuming the delimiter ';'"},
+		{file: "\"ts\"\t\"a;b\"\n" + day + "\t1", want: "Assuming the delimiter 'tab'"},
+		{file: "\"ts\"|\"v\"\n", want: "Assuming the delimiter '|'"},
+		{file: "ts;\"Flow, total\"\n" + day + ";1", want: "Assuming the delimiter ';'"},
 		{file: "ts,a;b;c\nunits\n" + day + ",1", want: "a_b_c DOUBLE"},
-		{file: "sep=;\nts;v\n", want: "use --skip-lines"},
-		{file: "ts,v\r" + day + ",1\r", want: "CR alone"},
+		{file: "sep=;\nts;v\n" + day + ";1", want: "Would import 1 row"},
+		{file: "ts,v\r" + day + ",1\r", want: "Would import 1 row"},
 		{file: "t\x00s\x00", want: "not in UTF-8"},
 		{file: "tbname,ts,v\np," + day + ",1", want: "(ts TIMESTAMP, v DOUBLE) TAGS (_tag_null NCHAR(1))"},
 		{file: "ts,v\n01/02/2026,1\n01/13/2026,1", options: Options{TimeFormat: "%d/%m/%Y"}, want: "cannot import"},
@@ -157,7 +190,7 @@ func TestGzipBombNeedsLittleMemory(t *testing.T) {
 }
 
 func TestTaosQuotes(t *testing.T) {
-	fields, _, err := parseRecord([]byte("'it's, \"\"a\"\"\nb','',NULL,\"c\"\"\",'d'\r\n"), ',', Taos)
+	fields, _, err := parseRecord(nil, "'it's, \"\"a\"\"\nb','',NULL,\"c\"\"\",'d'\r\n", ',', Taos)
 	want := []Field{{Text: "it's, \"\"a\"\"\nb", quoted: true}, {quoted: true}, {Text: "NULL"}, {Text: `c"`, quoted: true}, {Text: "d", quoted: true}}
 	if err != nil || !slices.Equal(fields, want) {
 		t.Errorf("got %+v and %v", fields, err)
@@ -170,16 +203,16 @@ func FuzzLines(tf *testing.F) {
 	f.Mutations = 1000
 	f.Add("m,a=b s=\"x\ny\",v=1i 1796112000000\n# \"\nm s=\"open 1\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		c := lineCodec{&importer{times: testTimes("ms", time.UTC)}}
-		r := newReader(strings.NewReader(text), comma, LineProtocol)
-		r.each(func(rec record) (bool, error) {
-			if row := (&row{record: rec}); rec.fault == nil && !c.skips(rec) && c.convert(row) == nil {
-				if _, n, err := splitLine([]byte(row.values + "m v=\"\" 1\n")); err != nil || n != len(row.values) {
-					t.Errorf("%q ends after %d bytes: %v", row.values, n, err)
+		c := lineCodec{importer: &importer{times: testTimes("ms", time.UTC), sending: true}, contexts: map[string]string{}}
+		r := newReader(strings.NewReader(text), ',', LineProtocol)
+		for rec, err := r.next(); err == nil; rec, err = r.next() {
+			if rows, _ := c.convert(rec, nil); len(rows) == 1 && rows[0].fault == nil {
+				values := string(rows[0].values)
+				if _, n, err := splitLine(nil, values+"m v=\"\" 1\n"); err != nil || n != len(values) {
+					t.Errorf("%q ends after %d bytes: %v", values, n, err)
 				}
 			}
-			return true, nil
-		})
+		}
 		if r.offset != int64(len(text)) {
 			t.Errorf("consumed %d of %d bytes", r.offset, len(text))
 		}
@@ -192,7 +225,7 @@ func FuzzRejectedLines(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		var file []byte
 		for _, line := range []string{"line", "7", "9"} {
-			file = comma.AppendRecord(file, []Field{{Text: line}, {Text: text}})
+			file = appendRecord(file, []Field{{Text: line}, {Text: text}})
 		}
 		in := bufio.NewReader(bytes.NewReader(file))
 		for _, want := range []int64{0, 7, 9, math.MaxInt64} {
@@ -216,12 +249,12 @@ func FuzzDuplicates(tf *testing.F) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		distinct := map[string]bool{}
 		for i := range int64(lines) {
-			r := &row{record: record{line: i + 1}, table: fmt.Sprint(random.IntN(3)), time: random.Int64N(60) - 30}
+			r := &row{line: i + 1, table: random.Uint64N(4) * (math.MaxUint64 / 5), time: random.Int64N(60) - 30}
 			distinct[fmt.Sprint(r.table, " ", r.time)] = true
 			s.add(r)
 		}
-		if got, _, err := s.conflicts(); err != nil || int(got.count) != int(lines)-len(distinct) {
-			t.Errorf("got %+v and %v, want %d", got, err, int(lines)-len(distinct))
+		if err := s.findConflicts(); err != nil || int(s.duplicates.count) != int(lines)-len(distinct) {
+			t.Errorf("got %+v and %v, want %d", s.duplicates, err, int(lines)-len(distinct))
 		}
 	})
 }
@@ -256,19 +289,31 @@ func TestEncodings(t *testing.T) {
 	}
 }
 
+// convertAll returns the rows that an import with --create would send or reject.
+func convertAll(t *testing.T, content []byte, o Options) (rows []row, _ error) {
+	o.Create, o.DryRun = true, true
+	m, err := newTestImporter(t, content, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := newCSVCodec(m).createTable(t.Context()); err != nil {
+		return nil, err
+	}
+	m.sending = true
+	err = m.survey(t.Context(), allLines, func(r *row) (bool, error) {
+		rows = append(rows, *r)
+		return r.fault != nil, nil
+	})
+	return rows, err
+}
+
 // convertLocal converts lines of the form "time,device,value" for a new super table.
-func convertLocal(t *testing.T, zone *time.Location, lines []string) (rows []*row) {
+func convertLocal(t *testing.T, zone *time.Location, lines []string) []row {
 	file := "ts,device,v\n2020-01-01,other,0\n" + strings.Join(lines, "\n")
-	m, err := newTestImporter(t, []byte(file), Options{Zone: zone, Tags: []string{"device"}, DryRun: true})
-	c := &csvCodec{importer: m}
-	m.codec = c
-	if err := cmp.Or(err, c.createTable(t.Context())); err != nil {
+	rows, err := convertAll(t, []byte(file), Options{Zone: zone, Tags: []string{"device"}})
+	if err != nil {
 		t.Fatal(err)
 	}
-	m.eachRecord(t.Context(), func(rec record) (bool, error) {
-		rows = append(rows, m.newRow(rec))
-		return true, nil
-	})
 	return rows[1:]
 }
 
@@ -322,9 +367,59 @@ func TestClockChangesOfOtherZones(t *testing.T) {
 			}
 		}
 		for _, r := range convertLocal(t, zone, lines) {
-			if !strings.HasPrefix(r.values, "("+r.fields[2].Text+",") {
+			if string(r.values) != fmt.Sprintf("(%[1]s,%[1]s)", strings.TrimSpace(strings.Split(r.text, ",")[2])) {
 				t.Fatalf("%s: %q became %q: %v", name, r.text, r.values, r.fault)
 			}
+		}
+	}
+}
+
+func TestClockAdviceNamesTheOffsetsOfTheZone(t *testing.T) {
+	chicago, _ := ParseZone("America/Chicago")
+	rows := convertLocal(t, chicago, []string{"2026-03-08 02:30,a,1", "2026-11-01 01:30,a,1"})
+	for i, want := range []string{"such as --timezone -06:00", "--timezone -05:00 for the first time, or --timezone -06:00 for"} {
+		if !strings.Contains(fmt.Sprint(rows[i].fault), want) {
+			t.Errorf("got %v, want %s", rows[i].fault, want)
+		}
+	}
+}
+
+// Each header finds the same column in any order and in any company, or the import is refused.
+func TestBind(t *testing.T) {
+	for _, c := range []struct{ table, header, want string }{ // a new column ends in *
+		{"", "A+ (kWh),A- (kWh),T-1,Temp - Inlet", "a_plus_kwh* a_minus_kwh* t_1* temp_inlet*"},
+		{"a_plus_kwh,a_minus_kwh", "A- (kWh)", "a_minus_kwh"},
+		{"a_plus_kwh", "A- (kWh)", "a_minus_kwh*"},
+		{"a_kwh,a_minus_kwh", "A+ (kWh)", "a_plus_kwh*"},
+		{"a_kwh", "A+ (kWh)", "a_kwh"},
+		{"a_kwh", "A- (kWh),A+ (kWh)", "refused"},
+		{"a_kwh,a_kwh_2", "A- (kWh)", "refused"},
+		{"a_kwh,a_kwh_2", "A+ (kWh),A- (kWh)", "refused"},
+		{"a_kwh,a_kwh_2", "a_kwh_2,a_kwh", "a_kwh_2 a_kwh"},
+		{"", "Cost ($),Cost (€),Level (%)", "Cost ($)* Cost (€)* level*"},
+		{"Cost ($),Cost (€)", "Cost (€)", "Cost (€)"},
+		{"cost,cost_2", "Cost (€)", "refused"},
+		{"level,level_2", "Level (%) 2,Level (%)", "level_2 level"},
+		{"P (mW),P (MW)", "P (MW)", "P (MW)"},
+		{"P (mW)", "P (MW),P (mW)", "P (MW)* P (mW)"},
+		{"v,v_2", "v,v", "v v_2"},
+		{"line2_temp", "Line2.Temp", "line2_temp"},
+	} {
+		columns := []sql.Column{{Name: "ts"}}
+		for _, name := range strings.FieldsFunc(c.table, func(r rune) bool { return r == ',' }) {
+			columns = append(columns, sql.Column{Name: name})
+		}
+		h, _ := newHeader(layout{header: parseHeaderFlag(c.header, ',')}, Options{}, &cellReader{})
+		bindings, err := h.bind(newSchema(columns, nil))
+		var got []string
+		for _, b := range bindings {
+			got = append(got, b.Name+strings.Repeat("*", count(b.isNew)))
+		}
+		if err != nil {
+			got = []string{"refused"}
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%s into %s: got %q and %v, want %s", c.header, c.table, got, err, c.want)
 		}
 	}
 }

@@ -1,10 +1,9 @@
 package csvfile
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file infers the table for --create. It reads the whole file, because a type may change in the
+// This file infers the table for --create from the survey of the whole file, because a type may change in the
 // last line, and it chooses only types that hold every value.
 // A field without values gets no column, because any type could be wrong for the next file.
 
@@ -30,95 +29,124 @@ type kind int
 const (
 	kindInteger      kind = iota
 	kindLargeInteger      // a BIGINT that a DOUBLE would round
-	kindFraction
-	kindCode        // digits that no numeric type preserves, such as 007
-	kindOtherNumber // a number with the other decimal separator
+	kindFraction          // any other number
+	kindCode              // digits that no numeric type preserves, such as 007
 	kindBool
 	kindTime
+	kindMarker   // one of commonNulls
+	kindQuantity // a number with a unit, or in a notation that import does not read
 	kindText
 	kinds
 )
 
-func (c cellReader) kindOf(s string) kind {
-	if unsigned := withoutSign(s); isDigits(unsigned) {
-		n, err := strconv.ParseInt(s, 10, 64)
+// quantity matches 5 bar, 1.5kW, 45%, $5, (5), 5-, 1,23,456.5 and a number with a typographic minus. It does not match a code such as 12A.
+var quantity = regexp.MustCompile(`^(?:[-+−<>]? ?\d+(?:[.,' \x{a0}\x{202f}]\d+)*(?:[ \x{a0}\x{202f}]?[%‰°℃℉\p{Sc}]\pL?|` +
+	`[ \x{a0}\x{202f}]\pL[\pL²³23/·]{0,7}|(?i:[kmµ]?(?:wh?|va|var|hz|pa|bar)|[km][vag]|[mck]m|m[s3³]|rpm|ppm)(?:/\pL+)?|-)|` +
+	`[-+−]?\d+[.,]\d+\pL[\pL²³23/]{0,7}|-?\p{Sc} ?-?[\d.,]+|−[\d.,]+|\([\d.,]+\)|-?\d\d?(?:,\d\d)+,\d{3}(?:\.\d+)?)$`)
+
+// kindOf classifies s, which has the notation n.
+func (c *cellReader) kindOf(s string, n notation) kind {
+	unsigned := withoutSign(s)
+	switch {
+	case c.isState(s):
+		return kindBool
+	case n <= noSeparator && isDigits(unsigned):
+		v, err := strconv.ParseInt(s, 10, 64)
 		hasLeadingZero := len(unsigned) > 1 && unsigned[0] == '0'
 		switch {
 		case err != nil || hasLeadingZero:
 			return kindCode
-		case n > 1<<53 || n < -1<<53:
+		case v > 1<<53 || v < -1<<53:
 			return kindLargeInteger
 		}
 		return kindInteger
-	}
-
-	isNumber := func(f Format) bool {
-		v, err := f.parseNumber(s, sql.TypeDouble)
-		return err == nil && math.Abs(v.Float) <= math.MaxFloat64
-	}
-	switch {
-	case isNumber(c.format):
+	case n != notNumber:
 		return kindFraction
-	case isNumber(Format{DecimalComma: !c.format.DecimalComma}):
-		return kindOtherNumber
 	case slices.Contains([]string{"true", "false", "True", "False", "TRUE", "FALSE"}, s):
 		return kindBool
+	case containsFold(commonNulls, s):
+		return kindMarker
+	case !strings.ContainsAny(s, digits):
+		return kindText
 	}
+
 	if _, err := c.times.convert(s); !errors.Is(err, errNotTime) {
 		return kindTime
+	}
+	if len(s) < 40 && quantity.MatchString(s) {
+		return kindQuantity
 	}
 	return kindText
 }
 
-// sample is a value and its line.
-type sample struct {
-	text string
-	line int64
-}
+// maxWords bounds profile.words.
+const maxWords = 4
 
-// newSample keeps only the start of a long text in memory.
-func newSample(text string, line int64) sample {
-	return sample{strings.Clone(sql.Truncate(text, 40)), line}
-}
-
-// profile describes the values of one field.
+// profile describes the values of one field. For a field that has a column already, it holds only
+// maxBytes and numbers.
 type profile struct {
-	values       int64
-	counts       [kinds]int64
-	maxBytes     int
-	word         sample // the first value that is no kind of number
-	severalWords bool
-	otherNumber  sample // the first of kindOtherNumber
+	maxBytes int
+	numbers  numberEvidence
+
+	values   int64
+	counts   [kinds]int64
+	bits     int64    // the values 0 and 1
+	words    []sample // the first distinct values that are no number
+	quantity sample
 
 	// The word NULL is no value beside numbers, booleans or times. These fields decide if there are none.
 	quotedNull bool   // in quotes, as export writes that text
-	bareNull   sample // the first without quotes
+	bareNull   sample // without quotes
 }
 
-func (p *profile) add(c *csvCodec, f Field, line int64) {
-	p.maxBytes = max(p.maxBytes, len(f.Text))
-	text := strings.TrimSpace(f.Text)
-	if c.cells.isNull(f, sql.TypeDouble) {
+// profile adds the fields of a row to c.profiles.
+func (c *csvCodec) profile(fields []Field, line int64) error {
+	for i := range c.bindings {
+		b := &c.bindings[i]
+		f, p := &fields[b.field], &c.profiles[b.field]
+		if len(f.Text) <= maxVarcharBytes { // a longer text is rejected
+			p.maxBytes = max(p.maxBytes, len(f.Text))
+		}
 		switch {
-		case !isNullWord(text) || slices.Contains(c.Nulls, text):
+		case b.isNew && !utf8.ValidString(f.Text):
+			return fmt.Errorf("line %d is not in UTF-8: %s", line, encodingAdvice)
+		case b.Type == sql.TypeNull:
+			p.add(&c.cells, f, line)
+		case b.Type.Numeric() && !c.cells.isNull(f, b.Type):
+			text := strings.TrimSpace(f.Text)
+			p.numbers[notationOf(text)].add(text, line)
+		}
+	}
+	return nil
+}
+
+func (p *profile) add(cells *cellReader, f *Field, line int64) {
+	text := strings.TrimSpace(f.Text)
+	if cells.isNull(f, sql.TypeDouble) {
+		switch {
+		case !isNullWord(text) || slices.Contains(cells.nulls, text):
 		case f.quoted:
 			p.quotedNull = true
-		case p.bareNull.line == 0 && !c.cells.isNull(f, sql.TypeVarchar):
-			p.bareNull = newSample(text, line)
+		default:
+			p.bareNull.add(text, line)
 		}
 		return
 	}
-	k := c.cells.kindOf(text)
+
+	n := notationOf(text)
+	k := cells.kindOf(text, n)
+	p.numbers[n].add(text, line)
 	p.values++
 	p.counts[k]++
-	isWord := k > kindOtherNumber
-	switch {
-	case k == kindOtherNumber && p.otherNumber.line == 0:
-		p.otherNumber = newSample(text, line)
-	case isWord && p.word.line == 0:
-		p.word = newSample(text, line)
-	case isWord && text != p.word.text:
-		p.severalWords = true
+	p.bits += int64(count(k == kindInteger && (text == "0" || text == "1")))
+	if k == kindQuantity {
+		p.quantity.add(text, line)
+	}
+
+	isNewWord := k > kindCode && len(p.words) < maxWords && !slices.ContainsFunc(p.words, func(s sample) bool { return s.text == text })
+	if isNewWord {
+		p.words = append(p.words, sample{})
+		p.words[len(p.words)-1].add(text, line)
 	}
 }
 
@@ -141,8 +169,9 @@ func (p *profile) column(name string) sql.Column {
 	case p.count(kindInteger, kindFraction):
 	case p.count(kindInteger, kindLargeInteger):
 		t = sql.TypeBigInt
-	case p.count(kindBool):
+	case p.count(kindBool) + p.bits:
 		t = sql.TypeBool
+	case p.count(kindInteger, kindFraction, kindBool): // doubt refuses it, unless --true and --false name the words
 	case p.count(kindTime):
 		t = sql.TypeTimestamp
 	default:
@@ -164,138 +193,119 @@ func varcharLength(maxBytes int) int {
 	return min(length, maxVarcharBytes)
 }
 
-// doubt returns an error if the field would become text, although it may hold measurements.
-func (p *profile) doubt() error {
-	numbers := p.count(kindInteger, kindLargeInteger, kindFraction, kindOtherNumber)
-	words := p.count(kindBool, kindTime, kindText)
-	mostlyWords := words > numbers && p.severalWords
+// doubt returns an error if column could give measurements a type in which they are no numbers, or
+// reject some of them.
+func (p *profile) doubt(cells *cellReader) error {
+	numbers := p.count(kindInteger, kindLargeInteger, kindFraction)
+	words := slices.DeleteFunc(slices.Clone(p.words), func(s sample) bool { return cells.isState(s.text) })
+	isText := p.count(kindBool, kindTime, kindText) > numbers+p.count(kindQuantity) && (numbers == 0 || len(p.words) > 1)
+	isState := func(s sample) bool { return containsFold(commonStates, s.text) }
+	hasDigits := func(s sample) bool { return strings.ContainsAny(s.text, digits) && !containsFold(commonNulls, s.text) }
+	t, unreadable := p.column("").Type, p.numbers.unreadable(cells)
+
 	switch {
-	case p.values == 0 && p.bareNull.line > 0:
+	case p.values == 0 && p.bareNull.count > 0:
 		return fmt.Errorf("line %d has %q, and no line has another value: if that means no value, use --null '%[2]s'",
 			p.bareNull.line, p.bareNull.text)
-	case numbers == 0 || mostlyWords:
+	case t.Numeric() && unreadable.count > 0:
+		return fmt.Errorf("line %d has %q, but other numbers have another decimal separator: correct the file", unreadable.line, unreadable.text)
+	case len(words) == 0, t == sql.TypeBool, isText && !t.Numeric():
 		return nil
-	case p.otherNumber.line > 0 && strings.Contains(p.otherNumber.text, ","):
-		return fmt.Errorf("line %d has %q: if that is a decimal comma, use --decimal-comma", p.otherNumber.line, p.otherNumber.text)
-	case p.otherNumber.line > 0:
-		return fmt.Errorf("line %d has %q: if that is a decimal point, omit --decimal-comma", p.otherNumber.line, p.otherNumber.text)
-	case strings.ContainsAny(p.word.text, digits): // --null would discard a measurement
-		return fmt.Errorf("line %d has %q among numbers: export the file without units and thousands separators", p.word.line, p.word.text)
-	case words > 0:
-		return fmt.Errorf("line %d has %q among numbers: if that means no value, use --null '%[2]s'",
-			p.word.line, screen.Printable(p.word.text))
+	case p.quantity.count > 0 && p.count(kindCode) == 0:
+		return fmt.Errorf("line %d has %q, which would be stored as text: export the file with plain numbers, without units",
+			p.quantity.line, p.quantity.text)
+	case p.count(kindMarker) == p.values:
+		return fmt.Errorf("line %d has %q, and no line has a number: if that means no value, use %s", words[0].line, words[0].text, nullFlags(words))
+	case numbers == 0:
+		return nil
+	case slices.ContainsFunc(words, isState): // --null would discard values
+		word := words[slices.IndexFunc(words, isState)]
+		return fmt.Errorf("line %d has %q among numbers: %s", word.line, word.text, stateAdvice)
+	case slices.ContainsFunc(words, hasDigits):
+		word := words[slices.IndexFunc(words, hasDigits)]
+		return fmt.Errorf("line %d has %q among numbers: export the file with plain numbers, without units", word.line, word.text)
 	}
-	return nil
+	return fmt.Errorf("line %d has %q among numbers: if that means no value, use %s", words[0].line, words[0].text, nullFlags(words))
 }
 
-// profileFields reads the whole file. It ignores lines without a valid time, such as a line of units.
-func (c *csvCodec) profileFields(ctx context.Context, fields []int) ([]profile, error) {
-	profiles := make([]profile, len(c.header.texts))
-	var firstFault error
-	valid := false
-	err := c.eachRecord(ctx, func(rec record) (bool, error) {
-		r := &row{record: rec}
-		if r.fault == nil {
-			r.fault = c.readTime(r)
-		}
-		if r.fault != nil {
-			if firstFault == nil {
-				firstFault = r.describeFault()
-			}
-			return true, nil
-		}
-
-		valid = true
-		for _, i := range fields {
-			if !utf8.ValidString(r.fields[i].Text) {
-				return false, fmt.Errorf("line %d of %s is not in UTF-8: %s", r.line, c.in.name, encodingAdvice)
-			}
-			profiles[i].add(c, r.fields[i], r.line)
-		}
-		return true, nil
-	})
-
-	if err == nil && !valid && firstFault != nil {
-		return nil, c.nothingValid(firstFault)
+func nullFlags(words []sample) string {
+	flags := make([]string, len(words))
+	for i, word := range words {
+		flags[i] = "--null '" + strings.ReplaceAll(screen.Printable(word.text), "'", `'\''`) + "'"
 	}
-	return profiles, err
+	return strings.Join(flags, " ")
 }
 
-// inferSchema returns the table for the file. If doubt is not nil, that table should not be created
-// without the user's decision.
-func (c *csvCodec) inferSchema(ctx context.Context) (s schema, doubt, err error) {
-	tagFields, err := c.header.find("--tags", c.Tags)
-	if err != nil {
-		return s, nil, err
-	}
-	profiles, err := c.profileFields(ctx, c.header.kept)
-	if err != nil {
-		return s, nil, err
-	}
-
-	columns := []sql.Column{{Name: createdKey, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}}
-	var tags []sql.Column
-	taken := map[string]bool{createdKey: true}
-	for _, i := range c.header.kept {
-		name := createdName(c.header.texts[i], i, taken)
-		taken[name] = true
-		switch p := &profiles[i]; {
-		case name == tbname:
-		case slices.Contains(tagFields, i):
-			tags = append(tags, p.textColumn(name))
-		case !p.isEmpty():
-			columns = append(columns, p.column(name))
-			if err := p.doubt(); err != nil && doubt == nil {
+// inferTypes sets the types of the new columns in c.bindings, and removes those without values. It does
+// not alter the table. If doubt is not nil, the types should not be used without the user's decision.
+func (c *csvCodec) inferTypes() (doubt, err error) {
+	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool { return b.Type == sql.TypeNull && c.profiles[b.field].isEmpty() })
+	for i, b := range c.bindings {
+		switch p := &c.profiles[b.field]; {
+		case !b.isNew:
+		case !c.Create || b.Name == tbname:
+			return nil, fmt.Errorf("match the header of %s with %s: %w", c.in.name, c.Table, c.header.noColumn(c.schema, b.field))
+		case b.isTag:
+			c.bindings[i].Column = p.textColumn(b.Name)
+		default:
+			c.bindings[i].Column = p.column(b.Name)
+			if err := p.doubt(&c.cells); err != nil && doubt == nil {
 				doubt = fmt.Errorf("cannot infer the type of column %s: %w; "+
-					"otherwise create the table in SQL, starting from the output of --dry-run", name, err)
+					"otherwise create the column in SQL, starting from the output of --dry-run", b.Name, err)
 			}
 		}
 	}
-
-	switch {
-	case len(tags) < len(tagFields):
-		return s, nil, errors.New("--tags must not name tbname, the time, a skipped column, or one column twice")
-	case len(columns) == 1:
-		return s, nil, fmt.Errorf("cannot create %s: the file has no values besides the time and the tags", c.Table)
-	}
-	if len(tags) == 0 { // InfluxQL, PromQL and streams read only super tables
-		tags = []sql.Column{{Name: fit.PlaceholderTag, Type: sql.TypeNChar, Length: 1}}
-	}
-	return newSchema(columns, tags), doubt, nil
+	return doubt, nil
 }
 
-// inferNewColumns sets the types of the new columns in c.bindings, and removes those without values.
-// It does not alter the table.
-func (c *csvCodec) inferNewColumns(ctx context.Context) error {
-	var fields []int
-	for _, b := range c.bindings {
-		if b.isNew {
-			fields = append(fields, b.field)
-		}
-	}
-	if len(fields) == 0 {
-		return nil
-	}
+// placeholderTag is the tag of a table without devices. InfluxQL, PromQL and streams read only super tables.
+var placeholderTag = sql.Column{Name: fit.PlaceholderTag, Type: sql.TypeNChar, Length: 1}
 
-	profiles, err := c.profileFields(ctx, fields)
+// emptySchema is the schema of a table before --create adds the columns of the file.
+func emptySchema() schema {
+	return newSchema([]sql.Column{{Name: createdKey, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}}, []sql.Column{placeholderTag})
+}
+
+// markNewTags turns the bindings that --tags, --set and --columns-as name into tags of a new table.
+func (c *csvCodec) markNewTags() error {
+	fields, err := c.header.find("--tags", c.Tags)
 	if err != nil {
 		return err
 	}
-
-	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool { return b.isNew && profiles[b.field].isEmpty() })
+	found := 0
 	for i, b := range c.bindings {
-		if !b.isNew {
-			continue
+		isNamed := slices.Contains(fields, b.field)
+		if b.isNew && (isNamed || c.header.isAddedTag(b.field)) {
+			c.bindings[i].isTag, c.bindings[i].Type, c.bindings[i].Length = true, sql.TypeVarchar, maxVarcharBytes
+			found += count(isNamed)
 		}
-		if !c.Create || b.Name == tbname {
-			return c.header.noColumn(c.schema, b.field)
-		}
-		if err := profiles[b.field].doubt(); err != nil {
-			return fmt.Errorf("cannot infer the type of column %s: %w; otherwise add it with ALTER TABLE", b.Name, err)
-		}
-		c.bindings[i].Column = profiles[b.field].column(b.Name)
+	}
+	if found < len(fields) {
+		return errors.New("--tags must not name tbname, the time, a skipped column, or one column twice")
 	}
 	return nil
+}
+
+// inferredSchema returns the schema that has the new columns in c.bindings.
+func (c *csvCodec) inferredSchema() (schema, error) {
+	columns := []sql.Column{c.schema.columns[c.schema.key]}
+	var tags []sql.Column
+	for _, b := range c.bindings {
+		switch {
+		case !b.isNew:
+		case b.isTag:
+			tags = append(tags, b.Column)
+		default:
+			columns = append(columns, b.Column)
+		}
+	}
+	if len(columns) == 1 {
+		return c.schema, fmt.Errorf("cannot create %s: the file has no values besides the time and the tags", c.Table)
+	}
+	if len(tags) == 0 {
+		tags = []sql.Column{placeholderTag}
+	}
+	return newSchema(columns, tags), nil
 }
 
 // checkTags returns an error if --tags names a field that is not a tag of the existing table.

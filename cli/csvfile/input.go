@@ -18,6 +18,8 @@ import (
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // Stdin is the path that stands for standard input.
@@ -169,7 +171,7 @@ func (in *input) measure(ctx context.Context) (err error) {
 		in.size, err = io.Copy(io.MultiWriter(sum, &last), content)
 	}
 	in.crc = sum.Sum32()
-	in.endsMidLine = !in.compressed && last != '\n'
+	in.endsMidLine = !in.compressed && last != '\n' && last != '\r'
 	if err != nil && in.compressed && ctx.Err() == nil {
 		return fmt.Errorf("the gzip data is truncated or damaged (%w): copy the file again", err)
 	}
@@ -186,16 +188,11 @@ func (in *input) open(ctx context.Context) (io.Reader, error) {
 		}
 	}
 	buffered := bufio.NewReaderSize(cancellable{ctx, content}, 64<<10)
-	start, err := buffered.Peek(len(ByteOrderMark))
-	switch mark := string(start); {
-	case err != nil && !errors.Is(err, io.EOF):
-		return nil, err
-	case strings.HasPrefix(mark, "\xff\xfe"), strings.HasPrefix(mark, "\xfe\xff"):
-		return unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Reader(buffered), nil
-	case mark == ByteOrderMark, in.encoding == nil:
-		return buffered, nil
+	// A checkpoint counts the byte order mark of UTF-8, which the reader skips.
+	if start, err := buffered.Peek(len(ByteOrderMark)); err != nil && !errors.Is(err, io.EOF) || string(start) == ByteOrderMark {
+		return buffered, err
 	}
-	return in.encoding.NewDecoder().Reader(buffered), nil
+	return textfile.NewReader(buffered, in.encoding), nil
 }
 
 // lastByte is a writer that keeps only the last byte.

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"math/bits"
 	"os"
 	"slices"
 )
@@ -21,6 +22,7 @@ type key struct {
 	line    int64
 	tags    uint64 // a hash of the line's tag values
 	columns uint64 // as in row
+	content uint64 // as in row
 }
 
 func compareKeys(a, b key) int {
@@ -36,8 +38,8 @@ func compareKeys(a, b key) int {
 }
 
 const (
-	keyBytes = 40
-	runKeys  = 1 << 19 // 20 MiB. The merge needs a buffer of 4 KiB for each run, or 8 MiB for a billion lines.
+	keyBytes = 48
+	runKeys  = 1 << 18 // 12 MiB, twice. The merge needs a buffer of 4 KiB for each run, or 16 MiB for a billion lines.
 )
 
 // keySorter collects keys, and writes them to a temporary file in sorted runs. It must be closed.
@@ -45,13 +47,14 @@ type keySorter struct {
 	rejects string // see createTemp
 	runKeys int    // the length of each run but the last
 	pending []key
+	sorted  []key    // the memory of sort
 	file    *os.File // nil before the first run
 	runs    int64
 }
 
 func (s *keySorter) add(k key) error {
-	if s.pending == nil {
-		s.pending = make([]key, 0, s.runKeys)
+	if len(s.pending) == cap(s.pending) { // a small file needs little memory, and a large one few copies
+		s.pending = slices.Grow(s.pending, min(max(15*len(s.pending), 1<<10), s.runKeys-len(s.pending)))
 	}
 	s.pending = append(s.pending, k)
 	if len(s.pending) < s.runKeys {
@@ -60,17 +63,44 @@ func (s *keySorter) add(k key) error {
 	return s.writeRun()
 }
 
+// sort returns the pending keys in order. It first distributes them by table, in the order of their lines.
+// The times of one table usually ascend, which slices.SortFunc finds in one pass.
+func (s *keySorter) sort() []key {
+	shift := 64 - min(bits.Len(uint(len(s.pending))), 17)
+	next := make([]int32, 1<<(64-shift)+1) // for each bucket, the place of its next key
+	for i := range s.pending {
+		next[s.pending[i].table>>shift+1]++
+	}
+	for i := 1; i < len(next); i++ {
+		next[i] += next[i-1]
+	}
+
+	s.sorted = slices.Grow(s.sorted[:0], len(s.pending))[:len(s.pending)]
+	for _, k := range s.pending {
+		s.sorted[next[k.table>>shift]] = k
+		next[k.table>>shift]++
+	}
+
+	var start int32
+	for _, end := range next {
+		if end-start > 1 {
+			slices.SortFunc(s.sorted[start:end], compareKeys)
+		}
+		start = end
+	}
+	return s.sorted
+}
+
 func (s *keySorter) writeRun() (err error) {
 	if s.file == nil {
 		if s.file, err = createTemp(s.rejects); err != nil {
 			return err
 		}
 	}
-	slices.SortFunc(s.pending, compareKeys)
 	w := bufio.NewWriterSize(s.file, 64<<10)
-	for _, k := range s.pending {
+	for _, k := range s.sort() {
 		b := w.AvailableBuffer()
-		for _, n := range [...]uint64{k.table, uint64(k.time), uint64(k.line), k.tags, k.columns} {
+		for _, n := range [...]uint64{k.table, uint64(k.time), uint64(k.line), k.tags, k.columns, k.content} {
 			b = binary.LittleEndian.AppendUint64(b, n)
 		}
 		if _, err := w.Write(b); err != nil {
@@ -85,8 +115,7 @@ func (s *keySorter) writeRun() (err error) {
 // each calls visit for all keys, in order. No keys may be added afterwards.
 func (s *keySorter) each(visit func(key)) error {
 	if s.file == nil {
-		slices.SortFunc(s.pending, compareKeys)
-		for _, k := range s.pending {
+		for _, k := range s.sort() {
 			visit(k)
 		}
 		return nil
@@ -139,7 +168,7 @@ type run struct {
 func (r *run) advance() error {
 	_, err := io.ReadFull(r.in, r.buffer[:])
 	word := func(i int) uint64 { return binary.LittleEndian.Uint64(r.buffer[8*i:]) }
-	r.head = key{table: word(0), time: int64(word(1)), line: int64(word(2)), tags: word(3), columns: word(4)}
+	r.head = key{table: word(0), time: int64(word(1)), line: int64(word(2)), tags: word(3), columns: word(4), content: word(5)}
 	return err
 }
 

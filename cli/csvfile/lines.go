@@ -1,13 +1,15 @@
 package csvfile
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode/utf8"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
 )
@@ -16,18 +18,16 @@ import (
 // checked with the host's own parser, and sent unchanged.
 
 // splitLine is the splitFunc of line protocol. A record has no fields.
-func splitLine(data []byte) (_ []Field, n int, err error) {
-	line := data
-	if end := bytes.IndexByte(data, '\n'); end >= 0 {
-		line = data[:end+1]
-	}
-	if !bytes.ContainsRune(line, '"') || isRemark(string(line)) {
-		return nil, len(line), nil
-	}
-	if _, n, err = influx.ParsePoint(line); err == nil {
+func splitLine(_ []Field, data string) (_ []Field, n int, err error) {
+	line, rest := cutLine(data)
+	n = len(data) - len(rest)
+	if !strings.Contains(line, `"`) || isRemark(line) {
 		return nil, n, nil
 	}
-	if _, n, err = influx.ParsePoint(data); err != nil { // a string may contain line breaks
+	if _, _, err = influx.ParsePoint([]byte(line)); err == nil {
+		return nil, n, nil
+	}
+	if _, n, err = influx.ParsePoint([]byte(data)); err != nil { // a string may contain line breaks
 		return nil, len(data), err
 	}
 	return nil, n, nil
@@ -40,66 +40,88 @@ func isRemark(line string) bool {
 }
 
 // lineCodec is the codec for line protocol.
-type lineCodec struct{ *importer }
-
-// checkContexts returns an error if the file is an export of several databases or retention policies.
-// Their points could overwrite each other.
-func (c *lineCodec) checkContexts(ctx context.Context) error {
-	r, err := c.openReader(ctx)
-	if err != nil {
-		return err
-	}
-	seen := map[string]string{}
-	return r.each(func(rec record) (bool, error) {
-		name, value, _ := strings.Cut(rec.text, ":")
-		if name != "# CONTEXT-DATABASE" && name != "# CONTEXT-RETENTION-POLICY" {
-			return true, nil
-		}
-		value = strings.TrimSpace(value)
-		if first, ok := seen[name]; ok && value != first {
-			return false, fmt.Errorf("cannot import %s: line %d changes from %.80q to %.80q: "+
-				"export each database and retention policy to its own file", c.in.name, rec.line, first, value)
-		}
-		seen[name] = value
-		return true, nil
-	})
+type lineCodec struct {
+	*importer
+	contexts map[string]string // the CONTEXT comments of the current pass
 }
 
-func (c *lineCodec) skips(rec record) bool { return isRemark(rec.text) }
+func (c *lineCodec) open(ctx context.Context) (*reader, error) {
+	c.contexts = map[string]string{}
+	return c.openReader(ctx, int64(c.SkipLines), nil)
+}
 
-func (c *lineCodec) convert(r *row) error {
-	p, _, err := influx.ParsePoint([]byte(r.text))
+// checkContext returns an error if the file is an export of several databases or retention policies.
+// Their points could overwrite each other.
+func (c *lineCodec) checkContext(rec record) error {
+	name, value, _ := strings.Cut(rec.text, ":")
+	if name != "# CONTEXT-DATABASE" && name != "# CONTEXT-RETENTION-POLICY" {
+		return nil
+	}
+	value = strings.TrimSpace(value)
+	if first, ok := c.contexts[name]; ok && value != first {
+		return fmt.Errorf("line %d changes from %.80q to %.80q: export each database and retention policy to its own file",
+			rec.line, first, value)
+	}
+	c.contexts[name] = value
+	return nil
+}
+
+func (c *lineCodec) convert(rec record, rows []row) ([]row, error) {
+	if rec.fault == nil && isRemark(rec.text) {
+		return rows, c.checkContext(rec)
+	}
+	// UTF-16 without a byte order mark is valid UTF-8, in which every other byte is zero.
+	isUTF16 := len(rec.text) > 1 && (rec.text[0] == 0 || rec.text[1] == 0) && rec.line == 1
+	if c.Encoding == "" && (isUTF16 || !utf8.ValidString(rec.text)) {
+		return rows, fmt.Errorf("line %d is not in UTF-8: %s", rec.line, encodingAdvice)
+	}
+
+	r := row{line: rec.line, text: rec.text, fault: rec.fault, content: contentOf(rec.text)}
+	r.garbled = c.Encoding != "" && strings.ContainsRune(rec.text, utf8.RuneError)
+	if r.fault == nil {
+		r.fault = c.readPoint(&r)
+	}
+	return append(rows, r), nil
+}
+
+func (c *lineCodec) readPoint(r *row) error {
+	line := strings.TrimRight(r.text, "\r\n")
+	p, _, err := influx.ParsePoint([]byte(line))
 	if err != nil {
 		return err
 	}
 	if !p.HasTime { // it would get the time of the import, and another one at each retry
-		return errors.New("the timestamp is missing")
+		return errNoTime
 	}
 	ts, err := c.times.read(strconv.FormatInt(p.Time, 10))
 	if err != nil {
 		return err
 	}
 	r.setTime(ts)
-	r.table, r.columns = p.Table, p.Fields
-	r.values = strings.TrimSuffix(r.text, "\n") + "\n"
+	r.table, r.columns = xxhash.Sum64String(p.Table), p.Fields
+	if err := c.checkKeep(r); err != nil {
+		return err
+	}
+
+	if c.sending {
+		start := len(c.encoded)
+		c.encoded = append(append(c.encoded, line...), '\n')
+		r.values = c.encoded[start:]
+	} else if c.wantsPreview() {
+		c.preview = append(c.preview, []string{c.formatTime(r.time), fmt.Sprintf("%.200s", strings.TrimSpace(line))})
+	}
 	return nil
 }
 
-func (c *lineCodec) send(ctx context.Context, values string) (fault, err error) {
-	rejection, err := c.Client.WriteLines(ctx, c.Table.Database, cmp.Or(c.TimeFormat, "ns"), []byte(values))
+func (c *lineCodec) send(ctx context.Context, _ []*row, request []byte) (fault, err error) {
+	rejection, err := c.Client.WriteLines(ctx, c.Table.Database, cmp.Or(c.TimeFormat, "ns"), request)
 	if rejection.Count > 0 {
 		fault = errors.New(rejection.Reason)
 	}
 	return fault, err
 }
 
-func (c *lineCodec) preview(rows []*row) [][]string {
-	table := [][]string{{"time", "line"}}
-	for _, r := range rows {
-		table = append(table, []string{c.formatTime(r.time), fmt.Sprintf("%.200s", strings.TrimSpace(r.text))})
-	}
-	return table
-}
+func (c *lineCodec) headings() [][]string { return [][]string{{"time", "line"}} }
 
 func (c *lineCodec) duplicateAdvice() string {
 	return "Such lines of a series merge into one row, and the later value of a field replaces the earlier one."

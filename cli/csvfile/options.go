@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -22,13 +23,19 @@ const (
 type Options struct {
 	Syntax      Syntax
 	Encoding    string         // of a file without a byte order mark; empty means UTF-8
-	Zone        *time.Location // of times without an offset; nil means UTC, with a note in the summary
+	Zone        *time.Location // of times without an offset; nil means UTC, if the cluster agrees
 	TimeFormat  string         // s, ms, us, ns, or a pattern in the syntax of strptime
 	TimeColumns []string       // joined by spaces, their values are the time of a row
 	SkipColumns []string
 	Nulls       []string // values that mean NULL
 	Header      string   // the header of a file that has none
 	SkipLines   int      // at the start of the file
+	True, False []string // words that mean these values
+	Set         []string // NAME=VALUE: columns that the file lacks
+	ColumnsAs   string   // the tag for the names of the columns, each of which gives a row
+
+	// These flags were given, even if their values are zero. They are then not detected.
+	SkipLinesGiven, DecimalGiven bool
 
 	AllowUnlikelyTimes bool // accept a number that another TimeFormat would make a more likely time
 
@@ -42,7 +49,7 @@ type Options struct {
 // Check returns an error if o is invalid.
 func (o Options) Check() error {
 	hasPattern := timeReader{format: o.TimeFormat}.hasPattern()
-	namesColumns := len(o.TimeColumns)+len(o.SkipColumns)+len(o.Nulls)+len(o.Header) > 0
+	namesColumns := len(o.TimeColumns)+len(o.SkipColumns)+len(o.Nulls)+len(o.Header)+len(o.True)+len(o.False)+len(o.Set)+len(o.ColumnsAs) > 0
 	switch {
 	case !slices.Contains([]Syntax{CSV, Taos, LineProtocol}, o.Syntax):
 		return errors.New("--format must be csv, taos or lp")
@@ -50,10 +57,14 @@ func (o Options) Check() error {
 		return errors.New("--skip-lines must not be negative")
 	case len(o.Tags) > 0 && !o.Create:
 		return errors.New("--tags needs --create; an existing super table already has its tags")
+	case slices.ContainsFunc(o.Set, func(s string) bool { return strings.Index(s, "=") < 1 }):
+		return errors.New("--set needs a column and a value, as in --set tag=FT01")
+	case slices.ContainsFunc(o.True, func(s string) bool { return containsFold(o.False, s) }):
+		return errors.New("--true and --false name the same word")
 	case o.Syntax != LineProtocol:
 	case namesColumns || o.Create:
 		return errors.New("line protocol names its own tables and columns: " +
-			"omit --create, --header, --null, --skip-columns and --time-column")
+			"omit --columns-as, --create, --false, --header, --null, --set, --skip-columns, --time-column and --true")
 	case hasPattern:
 		return errors.New("for line protocol, --time-format must be s, ms, us or ns")
 	}
@@ -83,5 +94,9 @@ func (o Options) describe() string {
 	add(len(o.Nulls) > 0, "null", o.Nulls)
 	add(o.Header != "", "header", o.Header)
 	add(o.SkipLines > 0, "skipped lines", fmt.Sprint(o.SkipLines))
+	add(len(o.True) > 0, "true", o.True)
+	add(len(o.False) > 0, "false", o.False)
+	add(len(o.Set) > 0, "set", o.Set)
+	add(o.ColumnsAs != "", "columns as", o.ColumnsAs)
 	return text
 }

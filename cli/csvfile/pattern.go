@@ -57,6 +57,10 @@ func parsePattern(pattern, s string) (iso string, ok bool) {
 	hasFraction := strings.Contains(pattern, "%f")
 	followsDirective := false
 	for ok = true; ok && pattern != ""; {
+		isDateAlone := s == "" && p.hour == "" && p.year != "" && p.month != "" && p.day != ""
+		if isDateAlone && !strings.Contains(pattern, "%z") { // spreadsheets omit midnight
+			break
+		}
 		if pattern[0] != '%' {
 			s, ok = strings.CutPrefix(s, pattern[:1])
 			if pattern[0] == ' ' {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -19,8 +18,9 @@ import (
 // database holds the properties of the target database.
 type database struct {
 	precision sql.Precision
-	keep      time.Duration // zero if it exceeds the range of time.Duration
-	now       time.Time     // by the host's clock
+	oldest    time.Time      // that KEEP allows; zero if KEEP exceeds the range of time.Duration
+	now       time.Time      // by the host's clock
+	zone      *time.Location // in which INSERT reads a time without an offset
 }
 
 // fetchDatabase needs any right in the database.
@@ -38,12 +38,38 @@ func (j *Job) fetchDatabase(ctx context.Context) (db database, err error) {
 		return db, fmt.Errorf("database %s has unknown options: upgrade tnode", j.Table.Database)
 	}
 	db.precision = create.Options.Precision
+	if db.now, err = j.fetchNow(ctx); err != nil {
+		return db, err
+	}
 	const maxMinutes = 290 * 365 * 24 * 60
 	if minutes := create.Options.KeepMinutes[2]; minutes <= maxMinutes {
-		db.keep = time.Duration(minutes) * time.Minute
+		db.oldest = db.now.Add(-time.Duration(minutes) * time.Minute)
 	}
-	db.now, err = j.fetchNow(ctx)
+	db.zone, err = j.fetchZone(ctx)
 	return db, err
+}
+
+// fetchZone returns the cluster's time zone, or its present offset if this machine does not know the zone.
+// The name of the result is a valid --timezone.
+func (j *Job) fetchZone(ctx context.Context) (*time.Location, error) {
+	rows, err := j.Client.Query(ctx, "SELECT TIMEZONE()")
+	if err != nil {
+		return nil, err
+	}
+	var text string // such as "Europe/Berlin (CET, +0100)"
+	if len(rows.Data) == 1 && len(rows.Data[0]) == 1 {
+		text = rows.Text(0, 0)
+	}
+
+	name, _, _ := strings.Cut(text, " (")
+	present, err := time.Parse(" -0700)", text[max(0, strings.LastIndex(text, " ")):])
+	if err != nil {
+		return nil, errors.New("SELECT TIMEZONE() has an unknown result: upgrade tnode")
+	}
+	if zone, err := ParseZone(name); err == nil && zone != time.Local {
+		return zone, nil
+	}
+	return ParseZone(present.Format("-07:00"))
 }
 
 // fetchNow returns the cluster's time.
@@ -82,103 +108,120 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 
 	if m.Syntax == LineProtocol {
 		m.times.defaultUnit = time.Nanosecond
-		c := &lineCodec{importer: m}
-		m.codec = c
-		if err := c.checkContexts(ctx); err != nil {
+		m.Format.Delimiter = cmp.Or(m.Format.Delimiter, ',') // of the rejected lines
+		m.codec = &lineCodec{importer: m}
+		if err := m.survey(ctx, allLines, nil); err != nil {
 			return "", err
 		}
-		if err := m.probe(ctx); err != nil {
+		if err := m.checkSurvey(); err != nil {
 			return "", err
 		}
 		return m.fetchFirstCreated(ctx)
 	}
 
-	m.cells = cellReader{format: m.Format, times: m.times, nulls: m.Nulls}
-	if m.Syntax == Taos {
-		m.cells.nulls = append([]string{"NULL"}, m.Nulls...)
-	}
-	c := &csvCodec{importer: m}
-	m.codec = c
+	c := newCSVCodec(m)
 	err = c.prepareTable(ctx)
 	return c.schema.created, err
 }
 
+// newCSVCodec sets m.codec, with a reading that follows only the flags.
+func newCSVCodec(m *importer) *csvCodec {
+	m.Format, m.reading, m.times.order = m.given, reading{}, isoOnly
+	m.cells = cellReader{times: m.times, nulls: m.Nulls, trues: m.True, falses: m.False}
+	if m.Syntax == Taos {
+		m.cells.nulls = append([]string{"NULL"}, m.Nulls...)
+		m.Format.RawText = true
+	}
+	m.cells.format = m.Format
+	c := &csvCodec{importer: m}
+	m.codec = c
+	return c
+}
+
 func (c *csvCodec) prepareTable(ctx context.Context) error {
-	if !c.Create {
-		return c.useTable(ctx)
+	s, err := c.fetchSchema(ctx)
+	if err == nil {
+		return c.useTable(ctx, s)
 	}
-	_, _, err := c.findTable(ctx)
-	if errors.Is(err, errNoTable) {
-		err = c.createTable(ctx)
-		if c.DryRun {
-			return err
-		}
-	}
-	if err != nil {
+	if _, _, findErr := c.findTable(ctx); !errors.Is(findErr, errNoTable) {
 		return err
 	}
-	return c.useTable(ctx)
+	if !c.Create {
+		return fmt.Errorf("%w; --create creates a missing table from the file", err)
+	}
+
+	if err := c.createTable(ctx); err != nil || c.DryRun {
+		return err
+	}
+	if s, err = c.fetchSchema(ctx); err != nil {
+		return err
+	}
+	if s.super && createStatement(c.Table, s) == createStatement(c.Table, c.schema) {
+		c.schema = s
+		return nil
+	}
+	// Another client has created the table meanwhile.
+	*c = *newCSVCodec(c.importer)
+	c.codec = c
+	return c.useTable(ctx, s)
 }
 
 // useTable binds the file to the existing table.
-func (c *csvCodec) useTable(ctx context.Context) error {
-	s, err := c.fetchSchema(ctx)
-	if err != nil {
-		if _, _, findErr := c.findTable(ctx); errors.Is(findErr, errNoTable) {
-			return fmt.Errorf("%w; --create creates a missing table from the file", err)
-		}
-		return err
-	}
-
-	if err := c.readHeader(ctx, s.columns[s.key:]); err != nil {
-		return err
-	}
-	if err := c.setSchema(ctx, s); err != nil {
+func (c *csvCodec) useTable(ctx context.Context, s schema) error {
+	if err := c.bindHeader(ctx, s); err != nil {
 		return err
 	}
 	if err := c.checkTags(); err != nil {
 		return err
 	}
 
-	stored := slices.Clone(c.bindings)
-	if err := c.fitTexts(ctx); err != nil {
-		return err
+	// The survey assumes that each VARCHAR can be widened.
+	stored := map[int]binding{}
+	for i, b := range c.bindings {
+		stored[b.field] = b
+		if b.Type == sql.TypeVarchar {
+			c.bindings[i].Length = maxVarcharBytes
+		}
 	}
-	if err := c.readOrder(ctx); err != nil {
-		return err
+	c.splitBindings()
+	if s.super {
+		if err := c.fetchChildren(ctx); err != nil {
+			return fmt.Errorf("list the child tables of %s: %w", c.Table, err)
+		}
 	}
-	if err := c.probe(ctx); err != nil {
-		return err
+	doubt, err := c.check(ctx)
+	if err != nil || doubt != nil && !c.DryRun {
+		return cmp.Or(err, doubt)
 	}
+	c.fitTexts(stored)
 
 	// The table is altered last, so that a file that fails a check leaves the table unchanged.
-	if err := c.addColumns(ctx); err != nil {
-		return err
+	defer c.splitBindings()
+	if err := c.addColumns(ctx); err != nil || doubt != nil {
+		return cmp.Or(err, doubt)
 	}
 	return c.widenTable(ctx, stored)
 }
 
 // createTable infers the table and prints its statement. It runs the statement unless this is a dry run.
 func (c *csvCodec) createTable(ctx context.Context) error {
-	if err := c.readHeader(ctx, []sql.Column{{Name: createdKey}}); err != nil {
+	if err := c.bindHeader(ctx, emptySchema()); err != nil {
 		return err
 	}
-	s, doubt, err := c.inferSchema(ctx)
+	if err := c.markNewTags(); err != nil {
+		return err
+	}
+	c.splitBindings()
+	doubt, err := c.check(ctx)
 	if err != nil {
 		return err
 	}
+	if c.schema, err = c.inferredSchema(); err != nil {
+		return err
+	}
+	c.splitBindings()
 
-	if err := c.setSchema(ctx, s); err != nil {
-		return err
-	}
-	if err := c.readOrder(ctx); err != nil {
-		return err
-	}
-	if err := c.probe(ctx); err != nil {
-		return err
-	}
-
-	statement := createStatement(c.Table, s)
+	statement := createStatement(c.Table, c.schema)
 	if _, err := sql.Parse(statement); err != nil {
 		return fmt.Errorf("cannot create %s: %w", c.Table, err)
 	}
@@ -197,92 +240,60 @@ func (c *csvCodec) createTable(ctx context.Context) error {
 	return nil
 }
 
-// readHeader sets c.header. columns is the argument of selectTime.
-func (c *csvCodec) readHeader(ctx context.Context, columns []sql.Column) error {
-	r, err := c.openReader(ctx)
-	if err != nil {
-		return err
-	}
-	if err := c.parseHeader(r, columns); err != nil {
+// bindHeader sets c.header, c.schema and c.bindings.
+func (c *csvCodec) bindHeader(ctx context.Context, s schema) (err error) {
+	if err := c.readHeader(ctx, s); err != nil {
 		return fmt.Errorf("read the header of %s: %w", c.in.name, err)
 	}
+	c.schema = s
+	if c.bindings, err = c.header.bind(s); err != nil {
+		return fmt.Errorf("match the header of %s with %s: %w", c.in.name, c.Table, err)
+	}
 	return nil
 }
 
-func (c *csvCodec) parseHeader(r *reader, columns []sql.Column) error {
-	source := r
-	if c.Header != "" {
-		source = newReader(strings.NewReader(c.Header), c.headerFormat(), CSV)
-	}
-	names, err := source.next()
-	if errors.Is(err, io.EOF) {
-		return errors.New("the file is empty")
-	}
+func (c *csvCodec) readHeader(ctx context.Context, s schema) error {
+	l, err := c.findLayout(ctx, s.columns[s.key].Name)
 	if err != nil {
 		return err
 	}
-
-	first, err := r.next()
-	if err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
+	c.Format.Delimiter = l.delimiter
 	if c.Header == "" {
-		if err := checkDelimiter(names, first, c.Format.Delimiter, c.Syntax); err != nil {
-			return err
-		}
+		c.titleLines = l.header.line - 1 - int64(c.SkipLines)
 	}
 
-	if c.header, err = newHeader(names, c.Options); err != nil {
+	if c.header, err = newHeader(l, c.Options, &c.cells); err != nil {
 		return err
 	}
-	if err := c.header.selectTime(columns, first.fields); err != nil {
+	if err := c.header.selectTime(s.columns[s.key:], l.sample); err != nil {
 		return err
 	}
-	return c.header.checkNames()
-}
-
-// headerFormat returns the format of --header, which may have commas or the delimiter of the file.
-func (c *csvCodec) headerFormat() Format {
-	if strings.IndexByte(c.Header, c.Format.Delimiter) >= 0 {
-		return c.Format
-	}
-	return Format{Delimiter: ','}
-}
-
-// probe returns an error if no line is valid, or if --time-format has day and month in the wrong order.
-// The lines of the first twelve days of each month would then be stored at wrong times. probe reads only
-// as far as necessary.
-func (m *importer) probe(ctx context.Context) error {
-	var firstFault, swapped error
-	valid := false
-	orderKnown := !strings.Contains(m.TimeFormat, "%m")
-	err := m.eachRecord(ctx, func(rec record) (bool, error) {
-		r := m.newRow(rec)
-		if r.fault != nil && firstFault == nil {
-			firstFault = r.describeFault()
-		}
-		if errors.Is(r.fault, errSwapped) && swapped == nil {
-			swapped = r.describeFault()
-		}
-		// A day above 12 cannot be a month, so it proves the order.
-		if r.hasTime && m.db.precision.Time(r.time).In(m.times.zone).Day() > 12 {
-			orderKnown = true
-		}
-		valid = valid || r.fault == nil
-		return !valid || !orderKnown, nil
-	})
-
-	switch {
-	case err != nil:
+	if err := c.header.checkNames(); err != nil {
 		return err
-	case swapped != nil && !orderKnown:
-		return fmt.Errorf("cannot import %s: %w", m.in.name, swapped)
-	case firstFault != nil && !valid:
-		return m.nothingValid(firstFault)
 	}
-	return nil
+	return c.header.addColumns(c.Options, s)
 }
 
-func (m *importer) nothingValid(firstFault error) error {
-	return fmt.Errorf("cannot import any line of %s: %w", m.in.name, firstFault)
+// check decides the reading and the types of new columns, and returns an error if the file must not be
+// imported. doubt is that of inferTypes.
+func (c *csvCodec) check(ctx context.Context) (doubt, err error) {
+	if err := c.decideReading(ctx); err != nil {
+		return nil, err
+	}
+	c.printAssumptions()
+	c.summary.unsure = c.children.unsure
+	if doubt, err = c.inferTypes(); err != nil {
+		return nil, err
+	}
+	c.splitBindings()
+
+	// The survey has converted neither the values of new columns, nor a repeated time whose order it had
+	// yet to see. Numbers add nothing to the summary, but texts and times can.
+	isIncomplete := slices.ContainsFunc(c.stored, func(b binding) bool { return b.isNew && (!b.Type.Numeric() || c.omitsNulls()) })
+	if doubt == nil && (isIncomplete || c.repeats) {
+		if err := c.survey(ctx, allLines, nil); err != nil {
+			return nil, err
+		}
+	}
+	return doubt, c.checkSurvey()
 }

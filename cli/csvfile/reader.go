@@ -1,7 +1,6 @@
 package csvfile
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // This file reads the records of RFC 4180. It does not use encoding/csv, which converts
@@ -29,21 +29,27 @@ type Field struct {
 	quoted bool // in the file that it was read from
 }
 
-// AppendRecord appends fields and a line feed to b. It guards no text.
-func (f Format) AppendRecord(b []byte, fields []Field) []byte {
-	w := csvformat.Writer{Format: csvformat.Format{Delimiter: f.Delimiter, RawText: true}, Bytes: b}
-	for _, field := range fields {
-		if field.Null {
-			w.Null()
-		} else {
-			w.Text(field.Text)
-		}
-	}
-	w.EndRecord()
-	return w.Bytes
+// isBlank reports whether f has no value. The command copy of Windows ends a file with Ctrl-Z.
+func (f Field) isBlank() bool {
+	return f.Null || !f.quoted && (f.Text == "\x1a" || strings.TrimSpace(f.Text) == "")
 }
 
-func isNullWord(s string) bool { return strings.EqualFold(s, "null") }
+// isPadded reports whether f has outer spaces that no quotes protect.
+func (f Field) isPadded() bool { return !f.quoted && len(strings.TrimSpace(f.Text)) < len(f.Text) }
+
+// trim removes the spaces around a padded field, and the quotes that they have hidden from parseRecord.
+func (f Field) trim() Field {
+	if !f.isPadded() {
+		return f
+	}
+	text := strings.TrimSpace(f.Text)
+	if quoted, _ := quotedPrefix(text); quoted != "" && quoted == text {
+		return unquote(quoted)
+	}
+	return Field{Text: text, Null: text == ""}
+}
+
+func isNullWord(s string) bool { return len(s) == len("null") && strings.EqualFold(s, "null") }
 
 // ByteOrderMark begins the UTF-8 files that Excel and some editors write.
 const ByteOrderMark = "\ufeff"
@@ -68,95 +74,149 @@ type record struct {
 	fault  error // the reason to reject it
 }
 
+// isBlank reports whether rec is a line of CSV without any value.
+func (rec *record) isBlank() bool { return rec.fault == nil && usedWidth(rec.fields) == 0 }
+
 // reader splits a file into records. A malformed record ends with its first line, so that one stray
 // quote does not hide the lines after it.
+//
+// The fields of a record are valid until the next record is read. Its texts are parts of a larger string,
+// so they must be cloned to be kept for long.
 type reader struct {
-	in     *bufio.Reader
+	in     io.Reader
 	split  splitFunc
+	window string // the bytes that were read, but not consumed; at most maxRecordBytes
+	err    error  // of in, after the window
+	buffer []byte
+	fields []Field
 	offset int64 // the bytes consumed
-	lines  int64 // the line feeds consumed
+	lines  int64 // the lines consumed
 }
 
-// splitFunc parses the record at the start of data. n is the number of bytes that it examined.
-type splitFunc func(data []byte) (fields []Field, n int, err error)
+const minWindowBytes = 64 << 10
 
-func newReader(in io.Reader, f Format, syntax Syntax) *reader {
-	split := func(data []byte) ([]Field, int, error) { return parseRecord(data, f.Delimiter, syntax) }
+// splitFunc parses the record at the start of data, and appends to fields. n is the number of bytes that it examined.
+type splitFunc func(fields []Field, data string) (_ []Field, n int, err error)
+
+func newReader(in io.Reader, delimiter byte, syntax Syntax) *reader {
+	split := func(fields []Field, data string) ([]Field, int, error) {
+		return parseRecord(fields, data, delimiter, syntax)
+	}
 	if syntax == LineProtocol {
 		split = splitLine
 	}
-	return &reader{in: bufio.NewReaderSize(in, maxRecordBytes), split: split}
+	return &reader{in: in, split: split}
 }
 
-// each calls visit for the remaining records, until it returns false or an error.
-func (r *reader) each(visit func(record) (more bool, err error)) error {
-	for {
-		rec, err := r.next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if more, err := visit(rec); !more || err != nil {
-			return err
-		}
+// extend makes the window longer. It returns false if the window is full or the input has ended.
+func (r *reader) extend() bool {
+	if r.err != nil || len(r.window) == maxRecordBytes {
+		return false
 	}
+	size := min(max(4*len(r.window), minWindowBytes), maxRecordBytes)
+	if len(r.buffer) < size {
+		r.buffer = make([]byte, size)
+	}
+	r.window = string(r.buffer[:r.read(copy(r.buffer, r.window), size)])
+	return true
+}
+
+// read fills r.buffer from start to end, or sets r.err. It returns the end of the bytes.
+func (r *reader) read(start, end int) int {
+	for start < end && r.err == nil {
+		var n int
+		n, r.err = r.in.Read(r.buffer[start:end])
+		start += n
+	}
+	return start
 }
 
 // next returns the next record, or io.EOF.
 func (r *reader) next() (record, error) {
-	if start, _ := r.in.Peek(len(ByteOrderMark)); r.offset == 0 && string(start) == ByteOrderMark {
-		r.consume(start)
-	}
-
-	data, _ := r.in.Peek(r.in.Buffered()) // cannot fail
-	fields, n, fault := r.split(data)
-	if n == len(data) { // the record may continue
-		var err error
-		if data, err = r.in.Peek(maxRecordBytes); err != nil && (len(data) == 0 || !errors.Is(err, io.EOF)) {
-			return record{}, err
+	for {
+		// Each of several joined files may begin with a byte order mark.
+		data := strings.TrimPrefix(r.window, ByteOrderMark)
+		fields, n, fault := r.split(r.fields[:0], data)
+		if n == len(data) { // the record may continue
+			switch {
+			case r.extend():
+				continue
+			case r.err != nil && (r.window == "" || !errors.Is(r.err, io.EOF)):
+				return record{}, r.err
+			case fault == nil && len(r.window) == maxRecordBytes:
+				fault = errLongLine
+			}
 		}
-		fields, n, fault = r.split(data)
-		if fault == nil && n == maxRecordBytes {
-			fault = errLongLine
+		if fault != nil {
+			return r.skipLine(fault)
 		}
-	}
 
-	if fault != nil {
-		return r.skipLine(fault)
+		rec := record{line: r.lines + 1, text: data[:n], fields: fields}
+		r.fields = fields
+		r.consume(len(r.window) - len(data) + n)
+		r.lines++
+		for _, rest := cutLine(rec.text); rest != ""; _, rest = cutLine(rest) {
+			r.lines++
+		}
+		return rec, nil
 	}
-	rec := record{line: r.lines + 1, text: string(data[:n]), fields: fields}
-	r.consume(data[:n])
-	return rec, nil
 }
 
-// consume advances past b, a result of Peek.
-func (r *reader) consume(b []byte) {
-	r.offset += int64(len(b))
-	r.lines += int64(bytes.Count(b, []byte("\n")))
-	_, _ = r.in.Discard(len(b)) // the bytes are buffered
+func (r *reader) consume(n int) {
+	r.window = r.window[n:]
+	r.offset += int64(n)
+}
+
+// cutLine returns the first line of text without its end, and the text after that end.
+func cutLine(text string) (line, rest string) {
+	// Searching in pieces keeps a file without line feeds from being searched to its end for each line.
+	const piece = 256
+	for start := 0; start < len(text); start += piece {
+		part := text[start:min(start+piece, len(text))]
+		n := strings.IndexByte(part, '\n')
+		if n >= 0 {
+			part = part[:n]
+		}
+		if cr := strings.IndexByte(part, '\r'); cr >= 0 {
+			n = cr
+		}
+		if n >= 0 {
+			return text[:start+n], text[start+n+textfile.LineEnd(text[start+n:]):]
+		}
+	}
+	return text, ""
 }
 
 // skipLine returns the next line as a faulty record, with at most maxRecordBytes of its text.
 func (r *reader) skipLine(fault error) (record, error) {
-	r.lines++
-	b, err := r.in.ReadSlice('\n')
-	rec := record{line: r.lines, text: string(b), fault: fault}
-	for r.offset += int64(len(b)); errors.Is(err, bufio.ErrBufferFull); r.offset += int64(len(b)) {
-		b, err = r.in.ReadSlice('\n')
+	line, rest := cutLine(r.window)
+	for rest == "" && r.extend() {
+		line, rest = cutLine(r.window)
 	}
-	if errors.Is(err, io.EOF) {
+	r.lines++
+	rec := record{line: r.lines, text: r.window[:len(r.window)-len(rest)], fault: fault}
+	ended := len(line) < len(r.window)
+	r.consume(len(rec.text))
+
+	for !ended && r.err == nil { // discard the rest of a long line
+		chunk := r.buffer[:r.read(0, len(r.buffer))]
+		n := bytes.IndexAny(chunk, "\r\n")
+		if ended = n >= 0; ended {
+			r.window = string(chunk[n+textfile.LineEnd(chunk[n:]):])
+		}
+		r.offset += int64(len(chunk) - len(r.window))
+	}
+	if r.window != "" || errors.Is(r.err, io.EOF) {
 		return rec, nil
 	}
-	return rec, err
+	return rec, r.err
 }
 
 // parseRecord is the splitFunc of CSV.
-func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n int, err error) {
+func parseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ []Field, n int, err error) {
 	for len(fields) < maxFields {
 		quoted, closed := quotedPrefix(data[n:])
-		if syntax == Taos && bytes.HasPrefix(data[n:], []byte("'")) {
+		if syntax == Taos && strings.HasPrefix(data[n:], "'") {
 			quoted, closed = singleQuotedPrefix(data[n:], delimiter)
 		}
 		if !closed {
@@ -165,24 +225,21 @@ func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n 
 
 		start := n + len(quoted)
 		end := start
-		for end < len(data) && data[end] != delimiter && data[end] != '\n' {
+		for end < len(data) && data[end] != delimiter && data[end] != '\n' && data[end] != '\r' {
 			end++
 		}
-		bare, last := data[start:end], end == len(data) || data[end] == '\n'
-		n = min(end+1, len(data))
+		bare := data[start:end]
+		last := end == len(data) || data[end] != delimiter
+		n = end + 1
 		if last {
-			bare = bytes.TrimSuffix(bare, []byte("\r"))
+			n = end + textfile.LineEnd(data[end:])
 		}
 
 		switch {
-		case quoted == nil:
-			fields = append(fields, Field{Text: string(bare), Null: len(bare) == 0})
-		case len(bare) == 0:
-			text := string(quoted[1 : len(quoted)-1])
-			if quoted[0] == '"' {
-				text = strings.ReplaceAll(text, `""`, `"`)
-			}
-			fields = append(fields, Field{Text: text, quoted: true})
+		case quoted == "":
+			fields = append(fields, Field{Text: bare, Null: bare == ""})
+		case strings.TrimLeft(bare, " ") == "":
+			fields = append(fields, unquote(quoted))
 		default:
 			return nil, n, errAfterQuote
 		}
@@ -193,13 +250,21 @@ func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n 
 	return nil, n, errFields
 }
 
-// quotedPrefix returns the quoted text at the start of data, including its quotes, or nil if there is
+func unquote(quoted string) Field {
+	text := quoted[1 : len(quoted)-1]
+	if quoted[0] == '"' {
+		text = strings.ReplaceAll(text, `""`, `"`)
+	}
+	return Field{Text: text, quoted: true}
+}
+
+// quotedPrefix returns the quoted text at the start of data, including its quotes, or "" if there is
 // none. closed is false if data ends inside the quotes.
-func quotedPrefix(data []byte) (quoted []byte, closed bool) {
+func quotedPrefix(data string) (quoted string, closed bool) {
 	for n := 0; n < len(data) && data[n] == '"'; quoted = data[:n] { // a doubled quote reopens the text
-		length := bytes.IndexByte(data[n+1:], '"')
+		length := strings.IndexByte(data[n+1:], '"')
 		if length < 0 {
-			return nil, false
+			return "", false
 		}
 		n += length + len(`""`)
 	}
@@ -208,15 +273,15 @@ func quotedPrefix(data []byte) (quoted []byte, closed bool) {
 
 // singleQuotedPrefix is quotedPrefix for the single quotes of TDengine 2, which escapes nothing. The text
 // ends at the first quote before a delimiter or the end of a line.
-func singleQuotedPrefix(data []byte, delimiter byte) (quoted []byte, closed bool) {
+func singleQuotedPrefix(data string, delimiter byte) (quoted string, closed bool) {
 	for n := 1; ; {
-		length := bytes.IndexByte(data[n:], '\'')
+		length := strings.IndexByte(data[n:], '\'')
 		if length < 0 {
-			return nil, false
+			return "", false
 		}
 		n += length + 1
-		rest := bytes.TrimPrefix(data[n:], []byte("\r"))
-		if len(rest) == 0 || rest[0] == delimiter || rest[0] == '\n' {
+		rest := data[n:]
+		if len(rest) == 0 || rest[0] == delimiter || textfile.LineEnd(rest) > 0 {
 			return data[:n], true
 		}
 	}

@@ -4,17 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
 // lineFaults lists the error codes that blame a row. Any other error stops the import.
@@ -28,168 +27,252 @@ var lineFaults = []sql.Code{
 // csvCodec is the codec that turns the records of a CSV file into an INSERT.
 type csvCodec struct {
 	*importer
-	header header
+	header   header
+	schema   schema
+	bindings []binding
+	children children
 
-	// setSchema sets these fields.
-	schema      schema
-	bindings    []binding
-	derivesName bool     // the tags of a row determine its child table
-	names       []string // the column list of an INSERT
-	prefix      string   // an INSERT up to the values of its first row
+	// splitBindings sets these fields.
+	identifying []binding // tbname and the tags
+	stored      []binding // the other bindings
+	derivesName bool      // the tags of a row determine its child table
+	allColumns  string    // the column list of a row that omits none
+	devices     map[string]*device
+	deviceBytes int
 
-	sequences map[sequenceKey]*sql.ClockOrder // set by readOrder
+	// decideReading sets these fields.
+	surveying bool // convert collects evidence and sequences
+	evidence
+	sequences map[sequenceKey]*sql.ClockOrder
+
+	// These fields belong to one pass.
+	parts     parts
+	lastTime  parsedTime // a long file has the same time in many lines
+	deviceKey []byte
+	values    []sql.Value // of the current row, for each of stored
 }
 
-func (c *csvCodec) setSchema(ctx context.Context, s schema) (err error) {
-	c.schema = s
-	if c.bindings, err = c.header.bind(s); err == nil {
-		err = c.inferNewColumns(ctx)
-	}
-	if err != nil {
-		return fmt.Errorf("match the header of %s with %s: %w", c.in.name, c.Table, err)
-	}
-	names := []string{quoteName(s.columns[s.key].Name)}
-	c.derivesName = s.super
+// parsedTime is a text and the result of timeReader.read.
+type parsedTime struct {
+	text string
+	timestamp
+	err error
+}
+
+// splitBindings must follow any change to c.bindings or to the reading.
+func (c *csvCodec) splitBindings() {
+	c.identifying, c.stored = nil, nil
+	c.devices, c.deviceBytes = map[string]*device{}, 0
+	c.derivesName = c.schema.super
+	names := []string{quoteName(c.schema.columns[c.schema.key].Name)}
 	for _, b := range c.bindings {
-		names = append(names, quoteName(b.Name))
 		if b.Name == tbname {
 			c.derivesName = false
 		}
+		if b.isTag || b.Name == tbname && !b.isNew {
+			c.identifying = append(c.identifying, b)
+		} else {
+			c.stored, names = append(c.stored, b), append(names, quoteName(b.Name))
+		}
 	}
-	if c.derivesName {
-		names = append(names, quoteName(tbname))
-	}
-	c.names, c.prefix = names, "INSERT INTO"
-	if !c.omitsNulls() {
-		c.prefix += c.clause(names)
-	}
-	return nil
+	c.allColumns = columnList(names)
+	c.values = make([]sql.Value, len(c.stored))
 }
+
+// columnList returns the part of an INSERT between a table and its rows.
+func columnList(names []string) string { return " (" + strings.Join(names, ",") + ") VALUES " }
 
 // omitsNulls reports whether each row names only the columns in which it has a value. A wide file has a
 // column for each sensor, and the host would store thousands of NULLs with every value.
 func (c *csvCodec) omitsNulls() bool { return len(c.bindings) > sql.NarrowColumns }
 
-// clause returns the part of an INSERT that precedes rows with the given columns.
-func (c *csvCodec) clause(names []string) string {
-	return fmt.Sprintf(" %s (%s) VALUES ", c.Table, strings.Join(names, ","))
+func (c *csvCodec) open(ctx context.Context) (*reader, error) {
+	c.parts, c.lastTime = parts{top: map[string]bool{}}, parsedTime{}
+	r, err := c.openReader(ctx, int64(c.SkipLines)+c.titleLines, func(rec record) { c.parts.addTop(rec, true) })
+	if err == nil && c.Header == "" {
+		_, err = r.next()
+	}
+	return r, err
 }
 
-// formatRow returns the part of an INSERT for a row that has one literal for each of c.names.
-func (c *csvCodec) formatRow(literals []string) string {
-	if !c.omitsNulls() {
-		return "(" + strings.Join(literals, ",") + ")"
+func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
+	if rec.isBlank() {
+		return rows, nil
 	}
-	var names, values []string
-	for i, literal := range literals {
-		if literal != "NULL" {
-			names, values = append(names, c.names[i]), append(values, literal)
+	r := row{line: rec.line, text: rec.text, fault: rec.fault}
+	var fields []Field
+	if r.fault == nil {
+		fields, r.fault = c.arrange(rec.fields)
+	}
+	if r.fault == nil {
+		r.fault = c.readTime(&r, fields)
+	}
+	if r.fault != nil {
+		if c.startsPart(rec) {
+			return rows, nil
+		}
+		return append(rows, r), nil
+	}
+	if err := c.noteRow(); err != nil {
+		return rows, err
+	}
+
+	r.content = contentOf(rec.text)
+	if c.ColumnsAs == "" {
+		rows = append(rows, r)
+		return rows, c.finishRow(&rows[len(rows)-1], fields)
+	}
+	return c.convertSignals(r, fields, rows)
+}
+
+// convertSignals appends a row for each value of a line, as --columns-as asks.
+func (c *csvCodec) convertSignals(line row, fields []Field, rows []row) ([]row, error) {
+	name, value := &fields[len(fields)-2], &fields[len(fields)-1]
+	for _, i := range c.header.signals {
+		if c.cells.isNull(&fields[i], sql.TypeDouble) {
+			continue
+		}
+		*name, *value = Field{Text: c.header.texts[i], quoted: true}, fields[i]
+		rows = append(rows, line)
+		r := &rows[len(rows)-1]
+		r.content = xxhash.Sum64String(value.Text)
+		if err := c.finishRow(r, fields); err != nil {
+			return rows, err
+		}
+		if r.fault != nil {
+			r.fault = fieldError{name.Text, r.fault}
 		}
 	}
-	return c.clause(names) + "(" + strings.Join(values, ",") + ")"
-}
-
-func (c *csvCodec) skips(rec record) bool {
-	return !slices.ContainsFunc(rec.fields, func(f Field) bool { return !f.Null })
-}
-
-// timeText checks the number of fields, and returns the text of their time.
-func (c *csvCodec) timeText(fields []Field) (string, error) {
-	if len(fields) != len(c.header.texts) {
-		return "", fmt.Errorf("found %s, expected %d", screen.Count(len(fields), "field"), len(c.header.texts))
-	}
-	parts := make([]string, 0, 2)
-	for _, i := range c.header.time {
-		if c.cells.isNull(fields[i], sql.TypeTimestamp) {
-			return "", fmt.Errorf("%s: the timestamp is missing", c.header.names[i])
-		}
-		parts = append(parts, strings.TrimSpace(fields[i].Text))
-	}
-	return strings.Join(parts, " "), nil
+	return rows, nil
 }
 
 // readTime sets the time of r.
-func (c *csvCodec) readTime(r *row) error {
-	text, err := c.timeText(r.fields)
-	if err != nil {
-		return err
+func (c *csvCodec) readTime(r *row, fields []Field) error {
+	h := &c.header
+	text := ""
+	for n, i := range h.time {
+		if c.cells.isNull(&fields[i], sql.TypeTimestamp) {
+			return fieldError{h.names[i], errNoTime}
+		}
+		if n > 0 {
+			text += " "
+		}
+		text += strings.TrimSpace(fields[i].Text)
 	}
-	ts, err := c.times.read(text)
-	r.repeated = errors.Is(err, errRepeated)
-	if err != nil && !r.repeated {
-		return fmt.Errorf("%s: %w", c.header.names[c.header.time[0]], err)
+
+	last := &c.lastTime
+	if text != last.text {
+		last.text = text
+		last.timestamp, last.err = c.times.read(text)
 	}
-	r.setTime(ts)
+	r.repeated = last.err != nil && errors.Is(last.err, errRepeated)
+	valid := last.err == nil || r.repeated
+	switch {
+	case !c.surveying || c.TimeFormat != "":
+	case valid && !last.written:
+		c.dates.iso++
+	case last.written || !errors.Is(last.err, errSkipped):
+		c.dates.add(text, r.line)
+	}
+
+	if !valid {
+		return fieldError{h.names[h.time[0]], last.err}
+	}
+	r.setTime(last.timestamp)
 	return nil
 }
 
-func (c *csvCodec) convert(r *row) error {
-	if err := c.readTime(r); err != nil {
-		return err
+// finishRow converts the fields of r, which has its time. It sets r.fault, or returns an error that stops the import.
+func (c *csvCodec) finishRow(r *row, fields []Field) error {
+	if c.surveying {
+		if err := c.profile(fields, r.line); err != nil {
+			return err
+		}
 	}
-	literals, err := c.readValues(r)
-	if err != nil {
-		return err
+	d, err := c.deviceOf(fields)
+	if err != nil && errors.Is(err, errTwin) {
+		return fmt.Errorf("line %d: %w", r.line, err)
+	}
+	if r.fault = err; err == nil {
+		r.fault = c.readValues(r, d, fields)
+	}
+	if r.fault != nil {
+		return nil
+	}
+
+	if c.surveying && r.local {
+		c.noteOrder(r)
 	}
 	if r.repeated && !c.resolveRepeated(r) {
-		return fmt.Errorf("%s: %w", c.header.names[c.header.time[0]], errRepeated)
+		r.fault = fieldError{c.header.names[c.header.time[0]], c.lastTime.err}
+		return nil
 	}
-	literals[0] = strconv.FormatInt(r.time, 10)
-	r.values = c.formatRow(literals)
+	switch r.fault = c.checkKeep(r); {
+	case r.fault != nil:
+	case c.sending:
+		c.encode(r, d)
+	case c.wantsPreview():
+		c.addPreview(r, fields)
+	}
 	return nil
 }
 
-// readValues sets the table of r. It returns a literal for each of c.names, but leaves the time empty.
-func (c *csvCodec) readValues(r *row) ([]string, error) {
-	literals := make([]string, 1, len(c.bindings)+2)
-	var labels []schemaless.Label
-	tags := xxhash.New()
-	for _, b := range c.bindings {
-		v, err := c.cells.value(r, r.fields[b.field], b.Column)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", b.Name, err)
+// readValues sets c.values, and the fields of r that follow from them and from d.
+func (c *csvCodec) readValues(r *row, d *device, fields []Field) (err error) {
+	r.table, r.tags = d.table, d.tags
+	r.merge(d.notes)
+	for i := range c.stored {
+		b := &c.stored[i]
+		if b.Type == sql.TypeNull { // the survey will choose a type that holds the value
+			continue
 		}
-		literal := v.SQL()
-		literals = append(literals, literal)
+		if c.values[i], err = c.cells.value(&r.notes, fields[b.field], &b.Column); err != nil {
+			return fieldError{b.Name, err}
+		}
 		switch {
-		case b.Name == tbname:
-			r.table = v.Text
-		case b.isTag && !c.derivesName:
-			_, _ = tags.WriteString(literal + ",") // cannot fail
-		case b.isTag && !v.IsNull():
-			labels = append(labels, schemaless.Label{Name: b.Name, Value: plainText(v)})
-		case !b.isTag && v.IsNull():
-			r.omittedNull = c.omitsNulls()
-		case c.omitsNulls():
+		case !c.omitsNulls():
+		case c.values[i].IsNull():
+			r.omittedNull = true
+		default:
 			r.columns += xxhash.Sum64String(b.Name)
 		}
 	}
-	r.tags = tags.Sum64()
+	return nil
+}
 
-	if c.derivesName {
-		var err error
-		// This is the table that line protocol would use for these tags.
-		if r.table, err = schemaless.TableName(c.Table.Name, labels); err != nil {
-			return nil, err
+// encode sets the clause and the values of r from c.values.
+func (c *csvCodec) encode(r *row, d *device) {
+	var names []string
+	start := len(c.encoded)
+	b := strconv.AppendInt(append(c.encoded, '('), r.time, 10)
+	for i := range c.values {
+		switch {
+		case !r.omittedNull:
+		case c.values[i].IsNull():
+			continue
+		default:
+			names = append(names, quoteName(c.stored[i].Name))
 		}
-		literals = append(literals, quoteText(r.table))
+		b = appendLiteral(append(b, ','), &c.values[i])
 	}
-	return literals, nil
+	c.encoded = append(b, ')')
+
+	r.clause, r.values = d.clause, c.encoded[start:]
+	if r.omittedNull {
+		r.clause = d.target + columnList(slices.Insert(names, 0, quoteName(c.schema.columns[c.schema.key].Name)))
+	}
 }
 
-// plainText formats v without the quotes and exponents of SQL. It is part of the names of child tables.
-func plainText(v sql.Value) string {
-	switch v.Type.Storage() {
-	case sql.StoreBytes:
-		return v.Text
-	case sql.StoreFloats:
-		return strconv.FormatFloat(v.Float, 'f', -1, 8*v.Type.Width())
+// appendLiteral appends the SQL for v. The host parses a number fastest if it has no exponent.
+func appendLiteral(b []byte, v *sql.Value) []byte {
+	if size := math.Abs(v.Float); v.Type.Storage() == sql.StoreFloats && size > 1e-6 && size < 1e15 {
+		return strconv.AppendFloat(b, v.Float, 'f', -1, 64)
 	}
-	return v.SQL()
+	return append(b, v.SQL()...)
 }
 
-func (c *csvCodec) send(ctx context.Context, values string) (fault, err error) {
-	err = c.insert(ctx, c.prefix+values)
+func (c *csvCodec) send(ctx context.Context, _ []*row, request []byte) (fault, err error) {
+	err = c.insert(ctx, "INSERT INTO"+string(request))
 	refused, ok := errors.AsType[*client.Error](err)
 	if ok && slices.Contains(lineFaults, sql.Code(refused.Code)) {
 		return refused, nil
@@ -197,7 +280,24 @@ func (c *csvCodec) send(ctx context.Context, values string) (fault, err error) {
 	return nil, err
 }
 
-func (c *csvCodec) preview(rows []*row) [][]string {
+func (c *csvCodec) addPreview(r *row, fields []Field) {
+	cells := []string{c.formatTime(r.time)}
+	for _, b := range c.bindings {
+		f := fields[b.field]
+		if r.trimmed && (b.isTag || b.Name == tbname) {
+			f = f.trim()
+		}
+		v, _ := c.cells.value(&notes{}, f, &b.Column) // finishRow has accepted it
+		text := plainText(v)
+		if v.Type == sql.TypeTimestamp {
+			text = c.formatTime(v.Int)
+		}
+		cells = append(cells, fmt.Sprintf("%.40s", text))
+	}
+	c.preview = append(c.preview, cells)
+}
+
+func (c *csvCodec) headings() [][]string {
 	key := c.schema.columns[c.schema.key]
 	table := [][]string{{key.Name}, {key.Declaration()}}
 	for _, b := range c.bindings {
@@ -209,18 +309,6 @@ func (c *csvCodec) preview(rows []*row) [][]string {
 		}
 		table[0] = append(table[0], b.Name)
 		table[1] = append(table[1], kind)
-	}
-	for _, r := range rows {
-		cells := []string{c.formatTime(r.time)}
-		for _, b := range c.bindings {
-			v, _ := c.cells.value(r, r.fields[b.field], b.Column) // convert has accepted it
-			text := plainText(v)
-			if v.Type == sql.TypeTimestamp {
-				text = c.formatTime(v.Int)
-			}
-			cells = append(cells, fmt.Sprintf("%.40s", text))
-		}
-		table = append(table, cells)
 	}
 	return table
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -23,13 +24,11 @@ var units = map[string]time.Duration{"s": time.Second, "ms": time.Millisecond, "
 var firstPlausible = time.Unix(1e9, 0) // 2001-09-09
 
 var (
-	errNotTime = errors.New("not a time")
-	errSwapped = errors.New("day and month seem to be swapped")
-	errRange   = errors.New("the time is outside the range of the database: check --time-format")
-	errSkipped = errors.New("the time zone skips this time: " +
-		"if the source ignores daylight saving time, use a fixed offset, such as --timezone +01:00")
-	errRepeated = errors.New("the time zone repeats this time, and the order of the lines does not tell which is meant: " +
-		"add its offset, or import the line with a fixed one, such as --timezone +01:00")
+	errNotTime  = errors.New("not a time")
+	errSwapped  = errors.New("day and month seem to be swapped")
+	errRange    = errors.New("the time is outside the range of the database: check --time-format")
+	errSkipped  = errors.New("the time zone skips this time")
+	errRepeated = errors.New("the time zone repeats this time, and the order of the lines does not tell which is meant")
 )
 
 // ParseZone parses the value of --timezone: a name such as Europe/Berlin, or an offset such as +01:00.
@@ -46,11 +45,13 @@ type timestamp struct {
 	ticks     int64
 	truncated bool // the text was more precise
 	local     bool // the text had no offset
+	written   bool // the text was read by convertWritten
 }
 
-// timeReader converts times. All its fields except format and allowUnlikely are required.
+// timeReader converts times. All its fields except format, order and allowUnlikely are required.
 type timeReader struct {
-	format      string // empty, a key of units, or a pattern
+	format      string    // empty, a key of units, or a pattern
+	order       dateOrder // if format is empty
 	zone        *time.Location
 	precision   sql.Precision
 	defaultUnit time.Duration // of a number, if format is empty
@@ -64,13 +65,25 @@ func (t timeReader) hasPattern() bool { return t.format != "" && units[t.format]
 // read converts the time of a row. s has no outer spaces. With errRepeated, it returns the earlier instant.
 func (t timeReader) read(s string) (timestamp, error) {
 	ts, err := t.convert(s)
-	if errors.Is(err, errNotTime) {
-		return ts, t.explain(s)
+	if errors.Is(err, errNotTime) || errors.Is(err, errDateOrder) {
+		return ts, formatError{t, s}
 	}
 	if err == nil && units[t.format] != 0 && !t.allowUnlikely {
 		err = t.checkUnit(s, t.precision.Time(ts.ticks))
 	}
 	return ts, err
+}
+
+// formatError is the result of explain. That is slow, so it runs only for the errors that are reported.
+type formatError struct {
+	times timeReader
+	text  string
+}
+
+func (e formatError) Error() string { return e.times.explain(e.text).Error() }
+
+func (e formatError) Is(target error) bool {
+	return target == errSwapped && e.times.swappedFormat(e.text) != ""
 }
 
 // checkUnit returns an error if the unit of --time-format makes the number s the unlikely time at, while
@@ -122,7 +135,11 @@ func (t timeReader) convert(s string) (timestamp, error) {
 		return t.convertISO(iso)
 	}
 	if !isDecimal(s) {
-		return t.convertISO(s)
+		ts, err := t.convertISO(s)
+		if t.order != isoOnly && errors.Is(err, errNotTime) {
+			return t.convertWritten(s)
+		}
+		return ts, err
 	}
 	if unit := units[t.format]; unit != 0 {
 		at, ok := parseUnixTime(s, unit)
@@ -138,16 +155,24 @@ func (t timeReader) convert(s string) (timestamp, error) {
 	return t.timestampOf(at)
 }
 
-var oneHourEast = time.FixedZone("", 3600)
-
-// convertISO converts the forms of ISO 8601 that SQL accepts. s must not be a number.
+// convertISO converts the forms of ISO 8601 that SQL accepts, and 24:00. s must not be a number.
 func (t timeReader) convertISO(s string) (timestamp, error) {
-	at, err := parseTime(s, time.UTC)
-	if err != nil {
+	dateBytes := 0
+	for dateBytes < len(s) && (s[dateBytes] == '-' || s[dateBytes] >= '0' && s[dateBytes] <= '9') {
+		dateBytes++
+	}
+	if len(leadingDigits(s, 4)) < 4 {
 		return timestamp{}, errNotTime
 	}
-	shifted, _ := parseTime(s, oneHourEast) // s is valid
-	local := !shifted.Equal(at)
+	local := !strings.ContainsAny(s[dateBytes:], "Z+-zU")
+	at, err := parseTime(s, time.UTC)
+	if err != nil {
+		if next, ok := nextMidnight(s[:dateBytes], s[dateBytes:]); ok {
+			return t.convertISO(next)
+		}
+		return timestamp{}, errNotTime
+	}
+
 	var zoneErr error
 	if local && t.zone != time.UTC {
 		at, zoneErr = parseLocal(s, t.zone)
@@ -155,6 +180,18 @@ func (t timeReader) convertISO(s string) (timestamp, error) {
 	ts, err := t.timestampOf(at)
 	ts.local = local
 	return ts, cmp.Or(err, zoneErr)
+}
+
+var endOfDay = regexp.MustCompile(`^[T ]+24:0+(?::0+(?:[.,]0+)?)?( ?[-+ZU].*)?$`)
+
+// nextMidnight rewrites 24:00 as the start of the next day.
+func nextMidnight(date, clock string) (string, bool) {
+	day, err := time.Parse("2006-1-2", date)
+	match := endOfDay.FindStringSubmatch(clock)
+	if err != nil || match == nil {
+		return "", false
+	}
+	return day.AddDate(0, 0, 1).Format(time.DateTime) + match[1], true
 }
 
 func (t timeReader) timestampOf(at time.Time) (timestamp, error) {
@@ -180,13 +217,16 @@ func parseTime(s string, zone *time.Location) (time.Time, error) {
 func parseLocal(s string, zone *time.Location) (time.Time, error) {
 	stamp, _ := sql.ParseStamp(s, zone, sql.Microsecond) // s is valid
 	t := sql.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
-	switch {
-	case stamp.ShiftSeconds > 0:
-		return t, errRepeated
-	case stamp.ShiftSeconds < 0:
-		return t, errSkipped
+	if stamp.ShiftSeconds == 0 {
+		return t, nil
 	}
-	return t, nil
+
+	before, after := t.Add(-24*time.Hour).In(zone).Format("-07:00"), t.Add(24*time.Hour).In(zone).Format("-07:00")
+	if stamp.ShiftSeconds < 0 {
+		return t, fmt.Errorf("%w: if the source ignores daylight saving time, use a fixed offset, such as --timezone %s", errSkipped, before)
+	}
+	return t, fmt.Errorf("%w: add its offset, or import the line with --timezone %s for the first time, or --timezone %s for the second",
+		errRepeated, before, after)
 }
 
 const digits = "0123456789"
@@ -219,8 +259,9 @@ func cutFraction(s string) (whole, fraction string, found bool) {
 
 // isDecimal reports whether s is a number without an exponent.
 func isDecimal(s string) bool {
-	whole, fraction, found := cutFraction(withoutSign(s))
-	return isDigits(whole) && (!found || isDigits(fraction))
+	s = withoutSign(s)
+	n := len(leadingDigits(s, len(s)))
+	return n > 0 && (n == len(s) || (s[n] == '.' || s[n] == ',') && isDigits(s[n+1:]))
 }
 
 // parseUnixTime converts s, for which isDecimal holds, without rounding it to a float. It returns false
@@ -248,14 +289,22 @@ func parseUnixTime(s string, unit time.Duration) (time.Time, bool) {
 
 var swapDayAndMonth = strings.NewReplacer("%d", "%m", "%m", "%d")
 
+// swappedFormat returns the pattern of t with day and month swapped, if s matches that.
+func (t timeReader) swappedFormat(s string) string {
+	if !t.hasPattern() {
+		return ""
+	}
+	t.format = swapDayAndMonth.Replace(t.format)
+	if _, err := t.convert(s); err != nil {
+		return ""
+	}
+	return t.format
+}
+
 // explain returns the error for an s that does not have the format of t.
 func (t timeReader) explain(s string) error {
-	if t.hasPattern() {
-		swapped := t
-		swapped.format = swapDayAndMonth.Replace(t.format)
-		if _, err := swapped.convert(s); err == nil {
-			return fmt.Errorf("%w in %.40q: use --time-format '%s'", errSwapped, s, swapped.format)
-		}
+	if format := t.swappedFormat(s); format != "" {
+		return fmt.Errorf("%w in %.40q: use --time-format '%s'", errSwapped, s, format)
 	}
 	switch formats := t.fittingFormats(s); {
 	case len(formats) > 0:
@@ -271,8 +320,12 @@ func (t timeReader) explain(s string) error {
 // commonFormats lists the values of --time-format that errors suggest.
 var commonFormats = func() []string {
 	formats := []string{"s", "ms", "us", "ns", "%Y%m%d", "%Y%m%d%H", "%Y%m%d%H%M", "%Y%m%d%H%M%S", "%Y%m%d%H%M%S%f"}
-	for _, date := range []string{"%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%Y/%m/%d", "%d-%m-%Y", "%m-%d-%Y", "%d-%b-%Y"} {
-		for _, clock := range []string{"", " %H:%M", " %H:%M:%S", " %H.%M.%S", " %I:%M %p", " %I:%M:%S %p"} {
+	for _, date := range []string{
+		"%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%Y/%m/%d", "%d-%m-%Y", "%m-%d-%Y", "%d-%b-%Y", "%d.%m.%y", "%d/%m/%y", "%m/%d/%y", "%d-%b-%y",
+	} {
+		for _, clock := range []string{
+			"", " %H:%M", " %H:%M:%S", " %H.%M.%S", " %I:%M %p", " %I:%M:%S %p", " %H:%M:%S%z", " %H:%M:%S %z", "T%H:%M:%S", "T%H:%M:%S%z",
+		} {
 			formats = append(formats, date+clock)
 		}
 	}
@@ -295,6 +348,9 @@ func (t timeReader) fittingFormats(s string) (found []string) {
 	if !strings.ContainsAny(s, digits) {
 		return nil
 	}
+
+	var previous string
+	var previousAt time.Time
 	for _, format := range commonFormats {
 		other := timeReader{format: format, zone: time.UTC, precision: sql.Millisecond, now: t.now}
 		if !other.hasPattern() && !isDecimal(s) {
@@ -302,7 +358,9 @@ func (t timeReader) fittingFormats(s string) (found []string) {
 		}
 		ts, err := other.convert(s)
 		at := other.precision.Time(ts.ticks)
-		if err == nil && other.isLikely(at) {
+		isSameAgain := len(found) > 0 && strings.HasPrefix(format, previous) && at.Equal(previousAt) // a date alone fits any clock
+		if err == nil && other.isLikely(at) && !isSameAgain {
+			previous, previousAt = format, at
 			found = append(found, fmt.Sprintf("'%s' (%s)", format, at.Format(longDate)))
 		}
 	}

@@ -30,8 +30,14 @@ func TestReadTime(t *testing.T) {
 		{"", "1.79611E+12", "describe other forms with --time-format"},
 		{"", "'2026-12-01 08:00:00.000'", "use --format taos"},
 		{"", "2026-12-01T08:00:00.0009Z", "2026-12-01T08:00:00Z truncated"},
-		{"", "2026-03-29 02:30", errSkipped.Error()},
-		{"", "2026-10-25 02:30", errRepeated.Error()},
+		{"", "2026-03-29 02:30", "such as --timezone +01:00"},
+		{"", "2026-10-25 02:30", "--timezone +02:00 for the first time, or --timezone +01:00 for the second"},
+		{"", "2026-12-31 24:00", "2026-12-31T23:00:00Z"},
+		{"", "2026-02-28T24:00:00.000Z", "2026-03-01T00:00:00Z"},
+		{"", "2026-12-31 24:01", "describe other forms with --time-format"},
+		{"", "01.12.26 08:00", "needs --time-format '%d.%m.%y %H:%M' (1 December 2026)"},
+		{"%d.%m.%Y %H:%M", "01.12.2026", "2026-11-30T23:00:00Z"},
+		{"%d.%m.%Y %H:%M", "01.12.2026 24:00", "2026-12-01T23:00:00Z"},
 		{"s", "1796112000,251", "2026-12-01T08:00:00.251Z"},
 		{"s", "-1.5", "1969-12-31T23:59:58.5Z"},
 		{"s", "1796112000000", errRange.Error()},
@@ -46,10 +52,10 @@ func TestReadTime(t *testing.T) {
 		{"%Y%m%d%H%M%S", "20261201080000", "2026-12-01T07:00:00Z"},
 		{"%Y%m%d", "2026111", "of the format '%Y%m%d'"},
 		{"%d.%m.%Y %H:%M:%S", "1.12.2026  8:00:00,5", "2026-12-01T07:00:00.5Z"},
-		{"%d.%m.%Y %H:%M", "25.10.2026 02:30", errRepeated.Error()},
+		{"%d.%m.%Y %H:%M", "25.10.2026 02:30", "--timezone +02:00 for the first time, or --timezone +01:00 for the second"},
 		{"%d.%m.%Y", "31.11.2026", "of the format '%d.%m.%Y'"},
 		{"%d/%m/%Y", "12/13/2026", "use --time-format '%m/%d/%Y'"},
-		{"%d/%m/%Y", "01/12/26", "of the format '%d/%m/%Y'"},
+		{"%d/%m/%Y", "01/12/26", "'%d/%m/%y' (1 December 2026) or '%m/%d/%y' (12 January 2026)"},
 		{"%m/%d/%y %I:%M %p", "12/1/26 12:05 am", "2026-11-30T23:05:00Z"},
 		{"%m/%d/%y %I:%M %p", "12/1/99 12:05 PM", "1999-12-01T11:05:00Z"},
 		{"%m/%d/%y %I:%M %p", "12/1/99 13:05 PM", "of the format '%m/%d/%y %I:%M %p'"},
@@ -99,7 +105,7 @@ func FuzzTime(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, format, text string) {
 		ParseZone(text)
 		if (Options{Syntax: CSV, TimeFormat: format}).Check() == nil {
-			testTimes(format, oneHourEast).readValue(text)
+			testTimes(format, time.FixedZone("", 3600)).readValue(text)
 		}
 		for pattern, layout := range map[string]string{"%d.%m.%Y %H:%M:%S": "2.1.2006 15:04:05", "%b %d %y %I:%M %p": "Jan 2 06 3:04 PM"} {
 			got, err := testTimes(pattern, time.UTC).read(text)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
@@ -31,32 +30,25 @@ func (c *csvCodec) addColumns(ctx context.Context) error {
 	return nil
 }
 
-// fitTexts raises the lengths in c.bindings to hold the texts of the file. It does not alter the table.
-func (c *csvCodec) fitTexts(ctx context.Context) error {
-	isText := func(b binding) bool { return b.Type == sql.TypeVarchar }
-	if !slices.ContainsFunc(c.bindings, isText) {
-		return nil
+// fitTexts sets the length of each stored VARCHAR in c.bindings to hold the texts of the file, and at least
+// to its length in stored. It does not alter the table.
+func (c *csvCodec) fitTexts(stored map[int]binding) {
+	for i, b := range c.bindings {
+		if b.isNew || b.Type != sql.TypeVarchar {
+			continue
+		}
+		c.bindings[i].Length = stored[b.field].Length
+		if longest := c.profiles[b.field].maxBytes; longest > stored[b.field].Length {
+			c.bindings[i].Length = varcharLength(longest)
+		}
 	}
-	return c.eachRecord(ctx, func(rec record) (bool, error) {
-		if len(rec.fields) != len(c.header.texts) {
-			return true, nil
-		}
-		for i, b := range c.bindings {
-			length := len(rec.fields[b.field].Text)
-			needsRoom := isText(b) && length > b.Length && length <= maxVarcharBytes
-			if needsRoom && c.readTime(&row{record: rec}) == nil {
-				c.bindings[i].Length = varcharLength(length)
-			}
-		}
-		return true, nil
-	})
 }
 
 // widenTable alters the table from the lengths in stored to those in c.bindings. If the host refuses,
 // the column keeps its length, and only the lines that exceed it are rejected.
-func (c *csvCodec) widenTable(ctx context.Context, stored []binding) error {
+func (c *csvCodec) widenTable(ctx context.Context, stored map[int]binding) error {
 	for i, b := range c.bindings {
-		if b.Length == stored[i].Length {
+		if b.isNew || b.Length == stored[b.field].Length {
 			continue
 		}
 		kind := "COLUMN"
@@ -74,7 +66,7 @@ func (c *csvCodec) widenTable(ctx context.Context, stored []binding) error {
 			fmt.Fprintf(c.Log, "%s;\n", statement)
 		case refused && refusal.Code == errcode.NotWider: // another client has widened it meanwhile
 		case refused && !refusal.Temporary():
-			c.bindings[i] = stored[i]
+			c.bindings[i] = stored[b.field]
 			fmt.Fprintf(c.Log, "Warning: longer texts need %s, which failed: %s\n", statement, screen.Printable(err.Error()))
 		default:
 			return fmt.Errorf("%s: %w", statement, err)

@@ -15,9 +15,10 @@ import (
 func importCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "insert the lines of a CSV or line protocol file", ArgsUsage: "FILE",
-		Description: "The first line of a CSV file names the columns. FILE may be compressed with gzip, and - is standard input.\n" +
+		Description: "A header names the columns of a CSV file. FILE may be compressed with gzip, and - is standard input.\n" +
 			"To resume an interrupted import, run the same command again.\n" +
-			"The exit code is 4 if some lines were rejected and all others were stored. It is 1 if most lines overwrite each other.",
+			"The exit code is 4 if some lines were rejected and all others were stored. It is 1, and nothing is stored, " +
+			"if the file is ambiguous or most lines overwrite each other.",
 		Flags: csvFlags(
 			&cli.BoolFlag{
 				Name:  "dry-run",
@@ -38,24 +39,28 @@ func importCommand() *cli.Command {
 			&cli.StringFlag{Name: "time-column", Usage: "`COLUMN` with the time, or several that are joined by spaces, such as Date,Time"},
 			&cli.StringFlag{
 				Name:  "time-format",
-				Usage: "`FORMAT` of times other than ISO 8601: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'",
+				Usage: "`FORMAT` of times that import does not detect: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'",
 			},
 			&cli.BoolFlag{
 				Name:  "allow-unlikely-times",
 				Usage: "accept a Unix time that seems to have another unit than --time-format, such as one in January 1970",
 			},
 			&cli.StringFlag{
-				Name:  "timezone",
-				Value: "UTC",
-				Usage: "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00",
+				Name:        "timezone",
+				DefaultText: "UTC, if that is the cluster's zone",
+				Usage:       "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00",
 			},
 			&cli.GenericFlag{
 				Name:  "null",
 				Value: new(textList),
 				Usage: "`TEXT` that means no value, such as NA; repeat the flag for several",
 			},
+			&cli.GenericFlag{Name: "true", Value: new(textList), Usage: "`WORD` that means true or 1, such as Running; repeat the flag for several"},
+			&cli.GenericFlag{Name: "false", Value: new(textList), Usage: "`WORD` that means false or 0, such as Stopped"},
+			&cli.GenericFlag{Name: "set", Value: new(textList), Usage: "`TAG=VALUE` for all lines of a file that lacks the tag"},
+			&cli.StringFlag{Name: "columns-as", Usage: "store each value as a row of its own, with the name of its column in `TAG`"},
 			&cli.StringFlag{Name: "skip-columns", Usage: "comma-separated `COLUMNS` to omit"},
-			&cli.IntFlag{Name: "skip-lines", Usage: "ignore the first `N` lines"},
+			&cli.IntFlag{Name: "skip-lines", Usage: "ignore the first `N` lines, instead of finding the header"},
 			&cli.StringFlag{Name: "header", Usage: "comma-separated `NAMES` of the columns, if no line names them"},
 			&cli.StringFlag{
 				Name:        "rejects",
@@ -116,6 +121,10 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 		TimeColumns: list("time-column"),
 		SkipColumns: list("skip-columns"),
 		Nulls:       *c.Generic("null").(*textList),
+		True:        *c.Generic("true").(*textList),
+		False:       *c.Generic("false").(*textList),
+		Set:         *c.Generic("set").(*textList),
+		ColumnsAs:   c.String("columns-as"),
 		Header:      c.String("header"),
 		SkipLines:   c.Int("skip-lines"),
 		Create:      c.Bool("create"),
@@ -123,6 +132,8 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 		DryRun:      c.Bool("dry-run"),
 		Rejects:     cmp.Or(c.String("rejects"), name+".rejected"),
 
+		SkipLinesGiven:     c.IsSet("skip-lines"),
+		DecimalGiven:       c.IsSet("decimal-comma"),
 		AllowUnlikelyTimes: c.Bool("allow-unlikely-times"),
 	}
 

@@ -45,15 +45,16 @@ func TestImportDoesNotMisread(t *testing.T) {
 			programs.Query(t, c, "CREATE TABLE d."+table+" (ts TIMESTAMP, pump VARCHAR(8), flow DOUBLE)")
 			file := importFile(t, "ts,pump,flow\n"+test.lines)
 			want := "Imported 2 rows into d." + table + ", from 2026-12-01T08:00:00Z to 2026-12-01T09:00:00Z.\n"
-			code := 0
+			refusal := "needs --time-format '" + test.format + "'"
 			if test.format == "" {
-				code = 1
-				want += "Warning: 2 lines with a duplicate timestamp, such as lines 2 and 4."
-			} else {
-				expectExit(t, 1, "needs --time-format '"+test.format+"'", csvArgs("import", h.HTTP, "d."+table, file))
-				checkData(t, c, "SELECT ts FROM d."+table, "[]")
+				refusal = "3 of 4 lines overwrite each other, such as lines 2 and 4"
 			}
-			expectExit(t, code, want, csvArgs("import", h.HTTP, "d."+table, "--timezone", "UTC", "--time-format", test.format, file))
+			expectExit(t, 1, refusal, csvArgs("import", h.HTTP, "d."+table, file))
+			checkData(t, c, "SELECT ts FROM d."+table, "[]")
+			if test.format == "" {
+				return
+			}
+			expectExit(t, 0, want, csvArgs("import", h.HTTP, "d."+table, "--timezone", "UTC", "--time-format", test.format, file))
 			checkData(t, c, "SELECT ts FROM d."+table, both)
 		})
 	}
@@ -197,6 +198,12 @@ func TestImportLineProtocol(t *testing.T) {
 
 	expectExit(t, 1, "2 of 2 lines overwrite each other", args(importFile(t, "fast a=1,b=1 1796112000000000001\nfast b=2,a=2 1796112000000000002\n")))
 
+	latin1 := importFile(t, "text s=\"\xd6l\" 1796112000000000000\r")
+	expectExit(t, 1, "line 1 is not in UTF-8", args(latin1))
+	expectExit(t, 0, "Imported 1 row", args("--encoding", "latin1", latin1))
+	expectExit(t, 0, "Imported 2 rows", args(importFile(t, "\ufefftext s=\"a\" 1796112001000000000\r\ufefftext s=\"b\" 1796112002000000000\r\n")))
+	checkData(t, c, "SELECT s FROM `Plant`.text ORDER BY 1", "[[a] [b] [Öl]]")
+
 	// A CSV file without tbname uses the child tables of line protocol.
 	expectExit(t, 0, "Imported 1 row", csvArgs("import", h.HTTP, "Plant.m", importFile(t, "time,b,a,v\n2026-12-02,2,1,4\n")))
 	checkData(t, c, "SELECT COUNT(*) FROM `Plant`.m GROUP BY tbname ORDER BY 1", "[[1] [2]]")
@@ -225,4 +232,57 @@ func TestImportExportOfFieldPerSensor(t *testing.T) {
 	checkData(t, c, fmt.Sprintf(values, "target"), fmt.Sprint(programs.Query(t, c, fmt.Sprintf(values, "source")).Data))
 	checkData(t, c, "SELECT SUM(c1) FROM target.opcua", "[[7]]")
 	expectExit(t, 0, "Warning: 3 lines with empty fields", csvArgs("import", h.HTTP, "target.opcua", "--allow-unlikely-times", file))
+}
+
+// These scenarios depend on what the cluster holds. Package csvfile tests the forms of a file.
+func TestImportIntoPlant(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t, "timezone America/Chicago")
+	for _, s := range []string{
+		"CREATE DATABASE d VGROUPS 1 KEEP 36500d", "CREATE USER writer PASS 'taosdata1'",
+		"CREATE STABLE d.runs (ts TIMESTAMP, running BOOL) TAGS (signal VARCHAR(16))",
+		"CREATE STABLE d.history (ts TIMESTAMP, v DOUBLE) TAGS (signal VARCHAR(16), line INT)",
+		"CREATE STABLE d.pumps (ts TIMESTAMP, kwh DOUBLE) TAGS (pump VARCHAR(16), hall INT)", "GRANT INSERT ON d.pumps TO writer",
+		"INSERT INTO d.p1 USING d.pumps TAGS ('p1', 7) VALUES ('2026-03-01T08:00:00Z', 5)",
+	} {
+		programs.Query(t, c, s)
+	}
+	run := func(code int, text, table, content string, flags ...string) {
+		t.Helper()
+		expectExit(t, code, text, csvArgs("import", h.HTTP, "d."+table, append(flags, importFile(t, content))...))
+	}
+	const at, later = "2026-03-01T08:00:00Z", "2026-03-01T09:00:00Z"
+
+	run(1, "--timezone America/Chicago or --timezone UTC", "zone", "ts,v\n2026-03-01 08:00,1\n", "--create")
+	run(1, "--create", "zone", "ts,v\n"+at+",1\n")
+	run(0, "Imported 1 row", "zone", "ts,v\n2026-03-01 08:00,1\n2026-03-01 08:00,1\n", "--create", "--timezone", "UTC")
+
+	run(0, "Imported 1 row", "meter", "Time,A+ (kWh),A- (kWh)\n"+at+",410.5,7.25\n", "--create")
+	run(0, "Assuming the delimiter ';', decimal commas, 1 line above", "meter", "Hall 2\nTime;A- (kWh)\n"+later+";8,5\n")
+	checkData(t, c, "SELECT a_plus_kwh, a_minus_kwh FROM d.meter", "[[410.5 7.25] [<nil> 8.5]]")
+
+	asWriter := []string{"-u", "writer", "--password-file", importFile(t, "taosdata1")}
+	run(1, "p1 has the same tags", "pumps", "ts,pump,kwh,hall\n"+at+",p2,1,7\n"+at+",p1,5,7\n")
+	run(1, "add the column tbname", "pumps", "ts,pump,kwh\n"+at+", p1,5\n")
+	run(1, "add the column tbname", "pumps", "ts,pump,kwh\n"+at+",p1,5\n", asWriter...)
+	run(0, "Imported 1 row", "pumps", "ts,kwh\n"+at+",5\n", append(asWriter, "--set", "tbname=p1")...)
+	checkData(t, c, "SELECT SUM(kwh) FROM d.pumps", "[[5]]")
+	run(0, "without READ", "pumps", "ts,pump,kwh\n"+at+",p2,1\n"+at+",\"p3 \",1\n", asWriter...)
+	run(0, "are removed in 1 line", "pumps", "ts,pump,kwh\n"+later+", p2,1\n"+later+",p3 ,1\n", asWriter...)
+	run(0, "removed from 1 cell", "pumps", "ts,pump,kwh\n"+at+",'=P4,1\n")
+	run(0, "Imported 1 row", "pumps", "ts,pump,kwh\n"+at+",'=P4,1\n", "--raw-text")
+	checkData(t, c, "SELECT pump, COUNT(*) FROM d.pumps GROUP BY pump ORDER BY 1", "[['=P4 1] [=P4 1] [p1 1] [p2 2] [p3  2]]")
+
+	states := "signal,time,running\nP1," + at + ",Running\nP1," + later + ",STOPPED\n"
+	run(1, "with --true", "runs", states)
+	run(0, "Imported 2 rows", "runs", states, "--true", "Running", "--false", "Stopped")
+	checkData(t, c, "SELECT running FROM d.runs", "[[true] [false]]")
+
+	wide := "time,Line,FT01,FT02\n" + at + ",1,1.5,2.5\n" + later + ",1,,3.5\n"
+	run(1, "--set signal=VALUE", "history", "time,v\n"+at+",1\n")
+	run(4, "Imported 4 rows", "history", wide+at+",2,Bad,4.5\n", "--columns-as", "signal")
+	run(0, "Imported 1 row", "history", "time,v\n"+at+",5.5\n", "--set", "signal=FT03")
+	checkData(t, c, "SELECT signal, line, v FROM d.history ORDER BY v", "[[FT01 1 1.5] [FT02 1 2.5] [FT02 1 3.5] [FT02 2 4.5] [FT03 <nil> 5.5]]")
+	run(0, "DOUBLE) TAGS (line VARCHAR(16), site VARCHAR(16), signal VARCHAR(16));\nImported 3 rows", "long", wide,
+		"--create", "--tags", "Line", "--set", "site=a", "--columns-as", "signal")
 }

@@ -112,3 +112,21 @@ func TestImportResumesLineProtocol(t *testing.T) {
 	createDatabase()
 	expectExit(t, 1, "created again", args(h.HTTP))
 }
+
+// A resumed import reads the rest of a file as the first run would have. The last line decides the reading,
+// and a header before the checkpoint the order of the columns.
+func TestImportResumesWithItsReading(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	var text strings.Builder
+	text.WriteString("Hall 2\rTime;Pump;In;Out;Note\r03/03/2026;p1;0;0;x\rTime;Pump;Out;In;Note\r")
+	for i := range 2000 {
+		fmt.Fprintf(&text, "03/04/2026 08:%02d:%02d; p1;1;1,500;n%0999d\r", i/60, i%60, i)
+	}
+	file := importFile(t, text.String()+"03/13/2026;p1;0;0,5;x\r")
+	args := func(host string) []string { return csvArgs("import", host, "d.s", "--create", "--tags", "Pump", file) }
+	killStalledImport(t, h, "", args)
+	expectExit(t, 0, "Resuming", args(h.HTTP))
+	expectImported(t, c, "SELECT pump, COUNT(*), SUM(`in`), SUM(`out`) FROM d.s WHERE ts < '2026-03-14' GROUP BY pump", "[[p1 2002 3000.5 2000]]")
+}

@@ -1,0 +1,243 @@
+package csvfile
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+)
+
+// This file finds the child table of a row. A device must not get a second one, because sums would count
+// its readings twice.
+
+// device is what follows from tbname and the tags of a row. A file repeats them in many lines.
+type device struct {
+	name   string // of its child table, if any
+	table  uint64 // a hash of name
+	tags   uint64 // as in row
+	target string // the part of an INSERT before the column list
+	clause string // target, and the list of all columns
+	notes  notes
+}
+
+// maxDeviceBytes bounds the memory of csvCodec.devices.
+const maxDeviceBytes = 64 << 20
+
+// errTwin stops an import, unlike the other errors of deviceOf, which reject a line.
+var errTwin = errors.New("add the column tbname with the name of each line's table, or use --set tbname=NAME for a file of one device")
+
+// deviceOf returns the device of a row.
+func (c *csvCodec) deviceOf(fields []Field) (*device, error) {
+	key := c.deviceKey[:0]
+	for i := range c.identifying {
+		f := &fields[c.identifying[i].field]
+		key = append(binary.AppendUvarint(key, uint64(2*len(f.Text)+count(f.quoted))), f.Text...)
+	}
+	c.deviceKey = key
+	if d := c.devices[string(key)]; d != nil {
+		return d, nil
+	}
+
+	d, err := c.readDevice(fields, false)
+	if slices.ContainsFunc(c.identifying, func(b binding) bool { return fields[b.field].isPadded() }) {
+		// Spaces belong to the tags only if the table has such a series.
+		if err != nil || !c.children.has(d) {
+			d, err = c.readDevice(fields, true)
+		}
+	}
+	if err == nil && c.derivesName {
+		err = c.checkTwin(d, fields)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	const overhead = 256
+	c.deviceBytes += len(key) + len(d.clause) + overhead
+	if c.deviceBytes > maxDeviceBytes {
+		clear(c.devices)
+		c.deviceBytes = 0
+	}
+	c.devices[string(key)] = d
+	return d, nil
+}
+
+func (c *csvCodec) readDevice(fields []Field, trims bool) (_ *device, err error) {
+	d := &device{notes: notes{trimmed: trims}}
+	var labels []schemaless.Label
+	var names, literals []string
+	for _, b := range c.identifying {
+		f := fields[b.field]
+		if trims {
+			f = f.trim()
+		}
+		v, err := c.cells.value(&d.notes, f, &b.Column)
+		if err != nil {
+			return nil, fieldError{b.Name, err}
+		}
+		if b.Name == tbname {
+			d.name = strings.Clone(v.Text)
+			continue
+		}
+		names, literals = append(names, quoteName(b.Name)), append(literals, v.SQL())
+		if !v.IsNull() {
+			labels = append(labels, schemaless.Label{Name: b.Name, Value: plainText(v)})
+		}
+	}
+
+	tags := strings.Join(literals, ",")
+	if c.derivesName {
+		// This is the table that line protocol would use for these tags.
+		if d.name, err = schemaless.TableName(c.Table.Name, labels); err != nil {
+			return nil, fmt.Errorf("%w: %s", err, encodingAdvice)
+		}
+	} else {
+		d.tags = xxhash.Sum64String(tags)
+	}
+	d.table = xxhash.Sum64String(d.name)
+
+	target := " " + c.Table.String()
+	if c.schema.super {
+		if names == nil { // USING needs a tag
+			names, tags = []string{quoteName(c.schema.columns[len(c.schema.columns)-1].Name)}, "NULL"
+		}
+		child := sql.TableName{Database: c.Table.Database, Name: d.name}
+		target = " " + child.String() + " USING" + target + " (" + strings.Join(names, ",") + ") TAGS (" + tags + ")"
+	}
+	d.clause = target + c.allColumns
+	d.target = d.clause[:len(target)]
+	return d, nil
+}
+
+// plainText formats v without the quotes and exponents of SQL. It is part of the names of child tables.
+func plainText(v sql.Value) string {
+	switch v.Type.Storage() {
+	case sql.StoreBytes:
+		return v.Text
+	case sql.StoreFloats:
+		return strconv.FormatFloat(v.Float, 'f', -1, 8*v.Type.Width())
+	}
+	return v.SQL()
+}
+
+// children describes the child tables that exist before an import. The keys are values of device.table.
+type children struct {
+	names map[uint64]bool
+	// named holds the tables that a user has named, by the name that the file would derive from their tags.
+	named map[uint64]string
+	// unread holds those tables by their names in lower case, if the account may not read their tags.
+	unread map[string]string
+	unsure bool // a new device may be one of unread
+}
+
+func (e *children) has(d *device) bool { return e.names[d.table] || e.named[d.table] != "" }
+
+// checkTwin returns an error if only a table that a user has named has the tags of d. Tags need not be
+// unique, so that table may or may not be the device.
+func (c *csvCodec) checkTwin(d *device, fields []Field) error {
+	e := &c.children
+	if e.names[d.table] {
+		return nil
+	}
+	if name := e.named[d.table]; name != "" {
+		return fmt.Errorf("the table %s has the same tags, and the device would get a second one: %w", quoteName(name), errTwin)
+	}
+	for _, b := range c.identifying {
+		if name := e.unread[strings.ToLower(strings.TrimSpace(fields[b.field].Text))]; name != "" {
+			return fmt.Errorf("the table %s is named like its tag %s, and the device would get a second one: %w",
+				quoteName(name), b.Name, errTwin)
+		}
+	}
+	e.unsure = e.unsure || len(e.unread) > 0
+	return nil
+}
+
+// fetchChildren sets c.children. It needs only INSERT, and finds more with READ.
+func (c *csvCodec) fetchChildren(ctx context.Context) error {
+	e := &c.children
+	*e = children{names: map[uint64]bool{}, named: map[uint64]string{}, unread: map[string]string{}}
+	listNames := fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND stable_name = %s",
+		quoteText(c.Table.Database), quoteText(c.Table.Name))
+	if !c.derivesName { // deviceOf asks only for padded names
+		listNames += " AND (table_name LIKE ' %' OR table_name LIKE '% ')"
+	} else {
+		err := c.fetchTags(ctx)
+		if refusal, ok := errors.AsType[*client.Error](err); !ok || refusal.Code != errcode.Denied {
+			return err
+		}
+	}
+
+	return c.eachResultRow(ctx, listNames, func(cells []any) {
+		name := client.Text(cells[0])
+		e.names[xxhash.Sum64String(name)] = true
+		if isDerived := len(name) == len("t_")+32 && strings.HasPrefix(name, "t_"); !isDerived {
+			e.unread[strings.ToLower(name)] = name
+		}
+	})
+}
+
+func (c *csvCodec) fetchTags(ctx context.Context) error {
+	tags := c.schema.columns[len(c.schema.columns)-c.schema.tags:]
+	items := []string{tbname}
+	for _, tag := range tags {
+		items = append(items, quoteName(tag.Name))
+	}
+	statement := fmt.Sprintf("SELECT TAGS %s FROM %s", strings.Join(items, ", "), c.Table)
+
+	return c.eachResultRow(ctx, statement, func(cells []any) {
+		name := client.Text(cells[0])
+		c.children.names[xxhash.Sum64String(name)] = true
+
+		var all, inFile []schemaless.Label
+		for i, tag := range tags {
+			if cells[i+1] == nil {
+				continue
+			}
+			label := schemaless.Label{Name: tag.Name, Value: c.tagText(cells[i+1], tag)}
+			all = append(all, label)
+			if slices.ContainsFunc(c.identifying, func(b binding) bool { return b.Name == tag.Name }) {
+				inFile = append(inFile, label)
+			}
+		}
+		if own, _ := schemaless.TableName(c.Table.Name, all); own != name { // tags that give no name make no twin
+			derived, _ := schemaless.TableName(c.Table.Name, inFile)
+			c.children.named[xxhash.Sum64String(derived)] = name
+		}
+	})
+}
+
+// tagText returns plainText for a cell of a result.
+func (c *csvCodec) tagText(cell any, tag sql.Column) string {
+	text := client.Text(cell)
+	if tag.Type.Storage() == sql.StoreBytes {
+		return text
+	}
+	cells := cellReader{times: c.times}
+	cells.times.format = ""
+	if v, err := cells.value(&notes{}, Field{Text: text}, &tag); err == nil {
+		return plainText(v)
+	}
+	return text
+}
+
+func (j *Job) eachResultRow(ctx context.Context, statement string, visit func([]any)) error {
+	rows, err := j.Client.Stream(ctx, statement)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		visit(rows.Row())
+	}
+	return rows.Err()
+}
