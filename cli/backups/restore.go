@@ -13,14 +13,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file implements tnode restore. It walks the frames of a backup (source.go), creates the
-// databases and super tables with SQL, and posts the frames that hold rows to the cluster. It
+// databases and super tables (stables.go), and posts the frames that hold rows to the cluster. It
 // restores one vgroup at a time. As in SQL, a "stable" is a super table.
 //
 // The goroutine of Restore owns the restoreState. Up to maxInFlight other goroutines send frames and
@@ -33,7 +31,7 @@ type restoreState struct {
 	ready        map[string]bool               // target databases known to exist, by their name in the cluster
 	precisions   map[string]sql.Precision      // of the target databases
 	failed       map[string]error              // databases that could not be created, by their name in the backup
-	defined      map[sql.TableName]bool        // super tables known to exist in the cluster
+	defined      map[sql.TableName]bool        // super tables that were queued
 	vgroups      []backup.PartSummary          // restored vgroups
 	found        map[string]bool               // names in Selection.Tables found so far
 	degrade      []*sql.AlterDatabase          // statements for setDegrade
@@ -51,6 +49,7 @@ type restoreState struct {
 	// State of the current vgroup.
 	skip      bool                     // its database is not selected, or could not be created
 	stables   map[string]backup.Stable // super tables as the backup defines them, by name
+	queued    []*sql.CreateTable       // super tables that must be created before the next rows
 	database  string                   // target database
 	apiPath   string                   // where frames are posted
 	precision sql.Precision            // of the backup
@@ -160,6 +159,9 @@ func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
 		}
 		return r.restoreFrame(ctx, f, p)
 	})
+	if err == nil { // a damaged vgroup may lack its last frame
+		err = r.createQueued(ctx)
+	}
 	if err != nil || len(r.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
@@ -178,9 +180,14 @@ func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
 const maxInFlight = 4
 
 // restoreFrame handles the next frame of the backup. The first frame of a vgroup creates the
-// database, and a super table is created at once. Rows are sent in the background, and the vgroup's
-// last frame waits for them.
+// database, and consecutive super tables are created together. Rows are sent in the background, and the
+// vgroup's last frame waits for them.
 func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup backup.PartSummary) error {
+	if f.Kind != backup.KindStable {
+		if err := r.createQueued(ctx); err != nil {
+			return err
+		}
+	}
 	if f.Kind == backup.KindShard {
 		return r.beginVgroup(ctx, vgroup.Shard)
 	}
@@ -195,10 +202,9 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup 
 			return err
 		}
 		r.stables[s.Name] = s
-		if len(r.selection.Tables) > 0 && !r.markIfSelected(s.Name) {
-			return nil
+		if len(r.selection.Tables) == 0 || r.markIfSelected(s.Name) {
+			r.queueStable(s)
 		}
-		return r.ensureStable(ctx, s)
 	case backup.KindTables, backup.KindBlocks:
 		return r.restoreRows(ctx, f, vgroup)
 	case backup.KindEnd:
@@ -287,10 +293,11 @@ func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.
 		t := &tables[i]
 		t.Clip(r.selection.span(r.precision))
 		if t.Stable != "" {
-			if err := r.ensureStable(ctx, r.stables[t.Stable]); err != nil {
-				return f, err
-			}
+			r.queueStable(r.stables[t.Stable])
 		}
+	}
+	if err := r.createQueued(ctx); err != nil {
+		return f, err
 	}
 
 	if r.rescales() {
@@ -369,23 +376,4 @@ func (r *restoreState) startSenders(ctx context.Context) {
 	r.senders, r.sendCtx = errgroup.WithContext(ctx)
 	r.senders.SetLimit(maxInFlight)
 	r.defining = false
-}
-
-// ensureStable creates a super table if necessary. Every vgroup repeats all super tables of its database.
-func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error {
-	name := sql.TableName{Database: r.database, Name: s.Name}
-	if r.defined[name] {
-		return nil
-	}
-	r.defined[name] = true
-	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
-	_, err := r.tool.client.Exec(ctx, q.String())
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.TableExists {
-		var conflict backup.Report
-		conflict.Reject(name, 0, err)
-		r.record(conflict)
-	} else if err != nil {
-		return fmt.Errorf("super table %s: %w", name, err)
-	}
-	return nil
 }

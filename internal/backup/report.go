@@ -53,6 +53,9 @@ func (r *Report) Err() error {
 	return fmt.Errorf("rows left out because they do not fit: %d (%s)", r.Misfits, strings.Join(list, "; "))
 }
 
+// MaxStablesBytes bounds the statements with which one request of a restore creates several super tables.
+const MaxStablesBytes = 64 << 10
+
 // SchemaName returns the name of the super table, or that of a plain table.
 func (t *Table) SchemaName(database string) sql.TableName {
 	return sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}

@@ -54,6 +54,7 @@ type backupHandler struct {
 //	GET  /api/v1/backup?manifest=HASH           the same for all databases, with a seal and a MAC for that hash
 //	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
 //	POST /api/v1/restore/a[?overwrite&partial]  restores one frame of tables; with &site, those of a site
+//	POST /api/v1/restore/a?stables              creates super tables; one CREATE STABLE per line, sorted by name
 func RegisterBackups(server *Server, auth *Authenticator, archiver Archiver, rebuilder Rebuilder, disk func() format.Disk) {
 	h := &backupHandler{server, archiver, rebuilder, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.listShards))
@@ -187,6 +188,7 @@ func (h *backupHandler) restore(w http.ResponseWriter, r *http.Request, s access
 	defer body.Release()
 	request := backup.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
 	request.Site = r.URL.Query().Has("site")
+	request.Stables = r.URL.Query().Has("stables")
 	request.Overwrite = r.URL.Query().Has("overwrite")
 	report, err := h.archiver.Restore(r.Context(), s, request)
 	if err == nil && !r.URL.Query().Has("partial") { // the client would overlook the conflicts
