@@ -66,7 +66,7 @@ func (b *Batch) admittedBytes() int64 { return 2 * int64(b.chunkBytes) }
 // Now returns the time of the request by this host's wall clock, like NOW in SQL.
 func (b *Batch) Now() time.Time { return b.now }
 
-// Reject counts a point that can never be stored, and whose series is unknown.
+// Reject counts a point that is invalid for any account, and whose series is unknown.
 func (b *Batch) Reject(position int, reason error) { b.reject(position, nil, reason) }
 
 // RejectCurrent is like Reject for a point of the series that SetSeries has selected.
@@ -75,11 +75,9 @@ func (b *Batch) RejectCurrent(position int, reason error) {
 }
 
 func (b *Batch) reject(position int, s *series, reason error) {
-	if b.rejected.denial == nil && lacksRight(reason) {
-		b.rejected.denial = reason
-	}
+	describes := b.DescribesRejection()
 	b.rejected.Count++
-	if b.rejected.Count > 1 {
+	if !describes {
 		return
 	}
 	b.rejected.Position = fmt.Sprintf("%s %d", b.protocol.Item, position)
@@ -88,6 +86,10 @@ func (b *Batch) reject(position int, s *series, reason error) {
 		b.rejected.Reason = s.name() + ": " + b.rejected.Reason
 	}
 }
+
+// DescribesRejection reports whether the sender learns the reason and the series of the next rejection.
+// Otherwise it is only counted, so the caller need not find its series.
+func (b *Batch) DescribesRejection() bool { return b.rejected.Count == 0 }
 
 // Drop counts a point of an unsupported kind. The sender receives no error for it.
 func (b *Batch) Drop() { b.dropped++ }
@@ -312,6 +314,9 @@ func (b *Batch) rejectFields(p *point, rest *layout, reason error) {
 	p.layout = rest
 	if !p.counted {
 		p.counted = true
+		if b.rejected.denial == nil && lacksRight(reason) {
+			b.rejected.denial = reason
+		}
 		b.reject(int(p.position), b.chunk.tables[p.tableIndex].series, reason)
 	}
 }

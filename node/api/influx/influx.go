@@ -214,6 +214,10 @@ func writeLines(ctx context.Context, w *schemaless.Writer, s access.Session, lin
 					return err
 				}
 			}
+			if syntaxErr != nil && !b.DescribesRejection() {
+				b.Reject(line, syntaxErr)
+				continue
+			}
 			b.SetSeries(p.key)
 			if syntaxErr != nil {
 				b.RejectCurrent(line, syntaxErr)

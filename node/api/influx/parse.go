@@ -158,9 +158,27 @@ func (p *parser) parseField(f *schemaless.Field) error {
 		f.Key = inKeys.unescape(f.Key)
 	}
 	if !p.parseValue(f) {
-		return fmt.Errorf("unable to parse: field %.64q has an invalid value", f.Key)
+		return valueError(f.Key[:min(len(f.Key), maxQuotedBytes)])
 	}
 	return nil
+}
+
+// A request may have millions of invalid lines, and only the first is described. So these errors hold
+// the start of the invalid text, and format it on demand.
+type (
+	valueError string // the key of a field with an invalid value
+	tagError   string // what stands in place of a tag
+)
+
+// maxQuotedBytes covers the 64 characters that an error quotes.
+const maxQuotedBytes = 64 * utf8.UTFMax
+
+func (e valueError) Error() string {
+	return fmt.Sprintf("unable to parse: field %.64q has an invalid value", string(e))
+}
+
+func (e tagError) Error() string {
+	return fmt.Sprintf("unable to parse: expected tag=value, got %.64q", string(e))
 }
 
 // parseValue sets the type and the value of f, and reports whether they are valid.
@@ -327,7 +345,7 @@ func parseSeries(key string) (s schemaless.Series, err error) {
 		text, rest, more = cut(rest, ',')
 		name, value, _ := cut(text, '=')
 		if len(name) == 0 || len(value) == 0 {
-			return s, fmt.Errorf("unable to parse: expected tag=value, got %.64q", text)
+			return s, tagError(text[:min(len(text), maxQuotedBytes)])
 		}
 		labels = append(labels, schemaless.Label{Name: string(inKeys.unescape(name)), Value: string(inKeys.unescape(value))})
 	}

@@ -145,6 +145,32 @@ func TestRejectionNamesFirstLineAndRemedy(t *testing.T) {
 	checkPost(t, h, "/metrics", "", 200, `tnode_ingest_samples_total{outcome="stored",protocol="influx"} 3`+"\n")
 }
 
+// Only the first invalid line is described, but all are counted, and the valid ones among them are stored.
+func TestManyInvalidLines(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	invalid := map[string]string{
+		"m,k=x":     `m,k=x: unable to parse: expected field=value`,
+		"m,k=x v=x": `m,k=x: unable to parse: field \"v\" has an invalid value`,
+		"m,k v=1":   `\"m,k\": unable to parse: expected tag=value, got \"k\"`,
+	}
+	const rounds = 100
+	for first, reason := range invalid {
+		lines := []byte(first)
+		for i := range rounds {
+			for line := range invalid {
+				lines = fmt.Appendf(lines, "\n%s", line)
+			}
+			lines = fmt.Appendf(lines, "\nm,k=%d v=%[1]d %d", i, linesTime.UnixNano())
+		}
+		checkPost(t, h, "/write?db=d", string(lines), 400, fmt.Sprintf("line 1: %s dropped=%d\"", reason, 1+rounds*len(invalid)))
+		if got := query(t, c, "SELECT COUNT(*) FROM d.m WHERE k = v").Data; fmt.Sprint(got[0][0]) != fmt.Sprint(rounds) {
+			t.Errorf("got %v rows, want %d", got, rounds)
+		}
+	}
+}
+
 // A restored database may have such names.
 func TestLinesFindSpelledNames(t *testing.T) {
 	t.Parallel()
