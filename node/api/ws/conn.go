@@ -143,11 +143,9 @@ func (c *conn) serve(ctx context.Context) {
 		defer close(queue)
 		defer cancel()
 		for ctx.Err() == nil {
-			m, err := c.read(ctx, cancel)
-			if err != nil {
+			if err := c.read(ctx, cancel, queue); err != nil {
 				return
 			}
-			queue <- m
 		}
 	}()
 
@@ -174,28 +172,42 @@ func (c *conn) serve(ctx context.Context) {
 
 var errMessageTooLong = &sql.Error{Code: errcode.TooLong, Text: "message too long: at most 16 MiB; send smaller batches"}
 
-// read returns the next message. It calls cancel if the message arrives too slowly.
-func (c *conn) read(ctx context.Context, cancel func()) (m message, err error) {
-	var r io.Reader
-	if m.kind, r, err = c.socket.Reader(ctx); err != nil {
-		return m, err
+// read adds the next message to queue. It calls cancel if the message arrives too slowly.
+func (c *conn) read(ctx context.Context, cancel func(), queue chan<- message) error {
+	kind, r, err := c.socket.Reader(ctx)
+	if err != nil {
+		return err
 	}
-	if m.data, err = io.ReadAll(io.LimitReader(r, smallMessageBytes)); err != nil || len(m.data) < smallMessageBytes {
-		return m, err
+	m := message{kind: kind}
+	if m.data, err = io.ReadAll(io.LimitReader(r, smallMessageBytes)); err != nil {
+		return err
 	}
-	defer time.AfterFunc(messageTimeout, cancel).Stop()
+	if len(m.data) < smallMessageBytes {
+		queue <- m
+		return nil
+	}
+
+	// The time in which the queue is full does not count against messageTimeout.
+	start, timer := time.Now(), time.AfterFunc(messageTimeout, cancel)
 	m.body, m.err = c.stream.ReadMessage(io.MultiReader(bytes.NewReader(m.data), r))
+	timer.Stop()
+	timeLeft := messageTimeout - time.Since(start)
 	switch {
 	case m.err == nil:
 		m.data = m.body.Bytes()
-		return m, nil
+		queue <- m
+		return nil
 	case errors.Is(m.err, api.ErrBody):
-		return m, m.err
+		return m.err
 	case errors.Is(m.err, api.ErrBodyTooLong):
 		m.err = errMessageTooLong
 	}
+
+	// The refusal does not wait for the end of the message, which may be far away.
+	queue <- m
+	defer time.AfterFunc(timeLeft, cancel).Stop()
 	_, err = io.Copy(io.Discard, r)
-	return m, err
+	return err
 }
 
 // answer executes a request and sends its response. An error means that the connection must be closed.
