@@ -1,7 +1,8 @@
 // This module presents the REST response to a statement as a table, a time chart or a CSV file.
 
 import { Chart } from './chart.js';
-import { html } from './dom.js';
+import { download } from './csv.js';
+import { html, update } from './dom.js';
 import * as format from './format.js';
 import uPlot from './uplot/uPlot.esm.js';
 import { note, notice, numeric, table } from './widgets.js';
@@ -33,6 +34,7 @@ export function resultView(result, elapsedMs, signal, trendsHash) {
   const chartable = time && rows.some((row) => row[time.index] !== null) && columns.some((c) => c.isNumber);
   const chart = new Chart(signal);
   const content = html('div.stack');
+  const guardNote = html('p.muted', { role: 'status' });
   const tableButton = html('button', { onclick: () => show(false) }, 'Table');
   const chartButton = html('button', { onclick: () => show(true), disabled: !chartable, title: 'Needs a timestamp and a number' }, 'Chart');
   function show(asChart) {
@@ -45,9 +47,9 @@ export function resultView(result, elapsedMs, signal, trendsHash) {
   return html('div.stack', null,
     result.completeUntil && notLive(result.completeUntil), // it stays when a master is back
     html('div.row', null, trendsHash ? html('a', { href: trendsHash }, 'Show trends') : [tableButton, chartButton],
-      html('button', { onclick: () => download(result, 'result.csv') }, 'Download CSV'),
+      html('button', { onclick: () => update(guardNote, download(result, 'result.csv')) }, 'Download CSV'),
       note(`${format.count(rows.length, 'row')} in ${format.duration(elapsedMs)}`)),
-    content);
+    guardNote, content);
 }
 
 function showTable(content, columns, rows) {
@@ -75,20 +77,4 @@ function showChart(content, chart, columns, rows) {
       'only one is drawn. Select tbname as well, or aggregate with INTERVAL.'));
   }
   chart.show(times, shown.map(({ key, column }, i) => ({ label: `${key} ${column.name}`, values: values[i] })));
-}
-
-/** Returns a CSV field (RFC 4180). Text that a spreadsheet would run as a formula gets a leading apostrophe. */
-function csvField(value, isNumber) {
-  if (value === null) return '';
-  return isNumber ? value : `"${asText(value).replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
-}
-
-/** Saves a result as a CSV file. */
-export function download(result, fileName) {
-  const columns = columnsOf(result);
-  const rows = result.data;
-  const records = [columns.map((c) => csvField(c.name, false)), ...rows.map((row) => row.map((value, i) => csvField(value, columns[i].isNumber)))];
-  const url = URL.createObjectURL(new Blob([records.map((fields) => `${fields.join(',')}\r\n`).join('')], { type: 'text/csv' }));
-  html('a', { href: url, download: fileName }).click();
-  URL.revokeObjectURL(url);
 }

@@ -1,0 +1,57 @@
+// This module writes the REST response to a statement as a CSV file (RFC 4180) that a spreadsheet opens correctly.
+
+/** @typedef {{column_meta: [name: string, type: string, ...rest: unknown[]][], data: unknown[][]}} Result */
+
+// Without it, Excel reads the file in the code page of the system.
+const byteOrderMark = '\ufeff';
+
+// A spreadsheet would run such a text. One that already looks guarded matches too, so that tnode import can reverse the guard.
+const formula = /^'*[=+\-@\t\r]/;
+
+/**
+ * Returns the text of the file, and the number of texts that got a leading apostrophe. Numbers never get one.
+ * The rule is that of tnode export.
+ *
+ * @param {Result} result
+ * @returns {{text: string, guarded: number}}
+ */
+export function csvFile({ column_meta: columns, data }) {
+  let guarded = 0;
+
+  /** @param {unknown} value */
+  function textField(value) {
+    let text = typeof value === 'object' ? JSON.stringify(value) : String(value);
+    if (formula.test(text)) {
+      text = `'${text}`;
+      guarded++;
+    }
+    return `"${text.replaceAll('"', '""')}"`;
+  }
+
+  const writers = columns.map(([, type]) => (/INT|FLOAT|DOUBLE|DECIMAL/.test(type) ? String : textField));
+  const records = [
+    columns.map(([name]) => textField(name)),
+    ...data.map((row) => row.map((value, i) => (value == null ? '' : writers[i](value)))),
+  ];
+  return { text: byteOrderMark + records.map((fields) => `${fields.join(',')}\r\n`).join(''), guarded };
+}
+
+/**
+ * Saves a result as a file. The caller must show the returned message, which is empty unless a cell was guarded.
+ *
+ * @param {Result} result
+ * @param {string} fileName
+ * @returns {string}
+ */
+export function download(result, fileName) {
+  const { text, guarded } = csvFile(result);
+  const link = document.createElement('a');
+  link.href = URL.createObjectURL(new Blob([text], { type: 'text/csv' }));
+  link.download = fileName;
+  link.click();
+  URL.revokeObjectURL(link.href);
+
+  if (guarded === 0) return '';
+  return `In ${fileName}, ${guarded === 1 ? '1 text has' : `${guarded} texts have`} an apostrophe in front, ` +
+    'so that a spreadsheet runs no formula. tnode import removes it.';
+}
