@@ -3,6 +3,7 @@
 MAKEFLAGS += --no-print-directory
 GO     ?= go
 LINTER := tools/bin/golangci-lint
+JS_TOOLS := tools/js/node_modules/.package-lock.json
 BUILD  := $(shell git describe --always --tags --dirty --abbrev=12 2>/dev/null)
 
 # One set of flags, so that tests, programs and linter share what is compiled, in any clone. CONTRIBUTING.md repeats it.
@@ -30,7 +31,7 @@ MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$
 test test-long hunt e2e race stress clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
-DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|stress|check|clients|life|console|promqltest
+DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|lint-js|race|stress|check|clients|life|console|promqltest
 RELEASE := check-all|govulncheck|upgrade|bench|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
@@ -152,9 +153,13 @@ race-core:
 race-rest:
 	$(MAKE) race PACKAGES="$$(echo $(call without,$(CONCURRENT),$(CORE)))"
 
-lint: $(LINTER) ## golangci-lint and the tree's own checks
+lint: $(LINTER) lint-js ## golangci-lint, the tree's own checks, and lint-js
 	$(LINTER) run ./...
 	$(GOTEST) -count=1 ./test/lint
+
+lint-js: $(JS_TOOLS) ## ESLint, TypeScript's checker and the quick tests of the console's JavaScript (Node 18.19 or later, npm)
+	node tools/js/lint.js
+	node --import ./tools/js/preload.js --test test/console/js/*.test.mjs
 
 govulncheck: ## known vulnerabilities in the code that the two programs call (internet, or VULNDB= the URL of a copy)
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(if $(VULNDB),-db $(VULNDB)) ./cmd/...
@@ -298,5 +303,8 @@ $(LINTER): tools/go.mod go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
+$(JS_TOOLS): tools/js/package.json tools/js/package-lock.json
+	cd tools/js && npm ci --ignore-scripts --no-audit --no-fund
+
 .PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-churn bench-alarms bench-plant bench-arbitrator deb rpm install test-packages
-.PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf
+.PHONY: lint-js govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf

@@ -46,6 +46,8 @@ func markdownFiles(t *testing.T) []string {
 			return fs.SkipDir
 		case path == "../../bin": // make test-packages puts a Debian system there
 			return fs.SkipDir
+		case d.Name() == "node_modules":
+			return fs.SkipDir
 		case filepath.Ext(path) == ".md":
 			list = append(list, path)
 		}

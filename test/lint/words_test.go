@@ -41,7 +41,7 @@ func eachLine(t *testing.T, visit func(file string, number int, line string)) {
 		switch ext := path.Ext(file); {
 		case err != nil:
 			return err
-		case d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin"):
+		case d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin" || d.Name() == "node_modules"):
 			return fs.SkipDir
 		case !d.Type().IsRegular(), ext == ".8", file == "test/lint/words_test.go":
 			return nil
