@@ -5,8 +5,9 @@
 // Without it, Excel reads the file in the code page of the system.
 const byteOrderMark = '\ufeff';
 
-// A spreadsheet would run such a text. One that already looks guarded matches too, so that tnode import can reverse the guard.
-const formula = /^'*[=+\-@\t\r]/;
+// A spreadsheet would run such a text, some even after spaces.
+// One that already looks guarded matches too, so that tnode import can reverse the guard.
+const formula = /^[' ]*[=+\-@\t\r]/;
 
 /**
  * Returns the text of the file, and the number of texts that got a leading apostrophe. Numbers never get one.
