@@ -3,6 +3,7 @@ package manual
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -16,18 +17,19 @@ const ErrorCodes = "reference/error-codes"
 const ErrorTextLabel = "- Text: "
 
 // printedCode matches an error code as the shell and the drivers print it, or as the JSON of a response has it.
-var printedCode = regexp.MustCompile(`(?i)\b(0x[0-9a-f]{1,4})\b|"code": ?([1-9]\d*)`)
+// Some drivers set the sign bit of 32, and print 0x8000060B or -2147482101. The groups are hexadecimal, except the last two.
+var printedCode = regexp.MustCompile(
+	`(?i)\b0x(?:8000([0-9a-f]{4})|([0-9a-f]{1,4}))\b|\b(?:error|code):? (0[0-9a-f]{3})\b|"code": ?([1-9]\d*)|(-21474\d{5})\b`)
 
-// ErrorTopic returns the topic of an error code, such as 0x060B, 0x60b or 1547. The manual need not have that topic.
-// The result is empty if code is anything else.
+// ErrorTopic returns the topic of an error code, such as 0x060B, 0x60b, 060B, 0x8000060B or 1547. The manual need
+// not have that topic. The result is empty if code is anything else.
 func ErrorTopic(code string) string {
-	if _, err := strconv.Atoi(code); err == nil { // programs see the decimal number
-		code = `"code":` + code
+	for _, prefix := range []string{"", `"code":`, "0x"} { // programs see the decimal number
+		if topic := firstErrorTopic(prefix + code); topic != "" && printedCode.FindString(prefix+code) == prefix+code {
+			return topic
+		}
 	}
-	if printedCode.FindString(code) != code {
-		return ""
-	}
-	return firstErrorTopic(code)
+	return ""
 }
 
 // firstErrorTopic is like ErrorTopic for the first code within a text.
@@ -36,8 +38,13 @@ func firstErrorTopic(text string) string {
 	if parts == nil {
 		return ""
 	}
-	code, err := strconv.ParseUint(parts[1]+parts[2], 0, 16)
-	if err != nil {
+
+	number := cmp.Or(parts[4], parts[5], "0x"+parts[1]+parts[2]+parts[3])
+	code, err := strconv.ParseInt(number, 0, 32)
+	if code < 0 {
+		code -= math.MinInt32
+	}
+	if err != nil || code > math.MaxUint16 {
 		return ""
 	}
 	return fmt.Sprintf("%s#0x%04x", ErrorCodes, code)

@@ -256,12 +256,18 @@ func (x *Index) entriesForErrors(query string) []int32 {
 	entries := appendMatches(nil, x.quoted, query)
 
 	// Several codes can share a text, so the code decides if the query has one.
-	ofCode := x.entryOf(firstErrorTopic(query))
-	if ofCode < 0 {
-		return appendMatches(entries, x.coded, query)
+	// A bare number such as 2603 may be decimal or hexadecimal.
+	bare := strings.TrimSpace(query)
+	hasCode := false
+	for _, topic := range []string{firstErrorTopic(query), ErrorTopic(bare), ErrorTopic("0x" + bare)} {
+		ofCode := x.entryOf(topic)
+		hasCode = hasCode || ofCode >= 0
+		if ofCode >= 0 && !slices.Contains(entries, ofCode) {
+			entries = append(entries, ofCode)
+		}
 	}
-	if !slices.Contains(entries, ofCode) {
-		entries = append(entries, ofCode)
+	if !hasCode {
+		return appendMatches(entries, x.coded, query)
 	}
 	return entries
 }

@@ -100,6 +100,13 @@ func TestErrorCodes(t *testing.T) {
 	for name, c := range map[string]struct{ query, want string }{
 		"short code":              {"ERROR (0xab)", "#0x00ab"},
 		"decimal code":            {`{"desc":"x","code":171}`, "#0x00ab"},
+		"code without 0x":         {"00AB", "#0x00ab"},
+		"labelled, without 0x":    {"Error 00ab", "#0x00ab"},
+		"bare decimal code":       {" 171 ", "#0x00ab"},
+		"code with the sign bit":  {"failed [0x800000AB]", "#0x00ab"},
+		"the same without 0x":     {"800000ab", "#0x00ab"},
+		"the same as an int32":    {"errno: -2147483477", "#0x00ab"},
+		"a number in a sentence":  {"after 171 days", ""},
 		"unknown code":            {"0xac: is here", "#0x0001"},
 		"an address is no code":   {"0x00ab0000", ""},
 		"the longer text first":   {"x: it is here", "#0x00ab #0x0001"},
