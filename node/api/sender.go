@@ -106,6 +106,7 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	case session.User == "" && status == http.StatusUnauthorized: // some clients wait for the challenge
 		s.table.LockedOut("", key.Address, err.Error())
 	case !authenticated && !s.table.Knows(key): // a stranger must not raise an alarm or fill the list
+		s.table.UnknownFailed(key, err.Error())
 	case errors.Is(err, errNoDatabase):
 		s.table.Discarded(key, 1, "whole batch: "+err.Error())
 	case missing: // the sender keeps the batch, but only an operator can end its retries

@@ -32,7 +32,7 @@ func TestPlaybook(t *testing.T) {
 	b.mustRunPlaybook()
 	b.checkSiteOfPlaybook()
 
-	// A restart empties SHOW SENDERS, and Telegraf stays frozen so that it remains empty.
+	// Telegraf stays frozen across a restart, so that SHOW SENDERS has no recent write of it.
 	clients := b.clients(b.trusted())
 	b.sh(w, "systemctl kill --signal=STOP telegraf")
 	for _, name := range dataHosts {

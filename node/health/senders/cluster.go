@@ -1,7 +1,6 @@
 package senders
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -29,17 +28,6 @@ const (
 	// startupWait is how long a restarted host waits for the totals of all others, before it trusts its own.
 	startupWait = 30 * time.Second
 )
-
-// A Sender is one row of SHOW SENDERS. An age is status.Never if there was no such event.
-type Sender struct {
-	Key
-	WriteAge      time.Duration
-	RowsPerSecond float64
-	CeilingUsed   float64 `json:",omitzero"` // the share of its ceiling that it has used in the last minute; see Table.Paced
-	Rejected      int64
-	FailureAge    time.Duration
-	Reason        string // of the last failure
-}
 
 // Run exchanges totals with the other hosts, saves them and removes expired records, until ctx ends. It returns nil.
 func (t *Table) Run(ctx context.Context) error {
@@ -69,6 +57,11 @@ func (t *Table) expire() {
 			t.removeLocked(leastRecent(l))
 		}
 	}
+	for account, recent := range t.mu.unknown {
+		t.mu.unknown[account] = slices.DeleteFunc(recent, func(e *entry) bool { return now.Sub(e.failed) > unknownExpiry })
+	}
+	maps.DeleteFunc(t.mu.unknown, func(_ string, recent []*entry) bool { return len(recent) == 0 })
+
 	current := map[string]*totals{"": t.totalsLocked("", now)}
 	maps.DeleteFunc(current[""].accounts, func(_ string, a *accountTotals) bool { return ageOf(a.discarded, now) > expiry })
 	view := t.config.View()
@@ -174,55 +167,6 @@ func (t *Table) arrivals(withRemoteRate bool) map[string]status.Arrival {
 		all[name] = a
 	}
 	return all
-}
-
-// List returns the senders of all reachable hosts that an account may see, sorted by their keys. A super
-// user sees all senders, and any other account its own, because a reason can quote a sample.
-func (t *Table) List(ctx context.Context, account string) []Sender {
-	remote := fetch(ctx, t.config, MethodList, rpc.Raw(account))
-	merged := map[Key]Sender{}
-	for _, s := range append(slices.Concat(remote...), t.localList(account)...) {
-		if other, ok := merged[s.Key]; ok {
-			s.add(other)
-		}
-		merged[s.Key] = s
-	}
-	return slices.SortedFunc(maps.Values(merged), func(a, b Sender) int {
-		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Address, b.Address), cmp.Compare(a.Database, b.Database))
-	})
-}
-
-// add includes another host's record of the same sender.
-func (s *Sender) add(other Sender) {
-	s.WriteAge = min(s.WriteAge, other.WriteAge)
-	s.RowsPerSecond += other.RowsPerSecond
-	s.CeilingUsed += other.CeilingUsed
-	s.Rejected += other.Rejected
-	if other.FailureAge < s.FailureAge {
-		s.FailureAge, s.Reason = other.FailureAge, other.Reason
-	}
-}
-
-// ServeList implements MethodList.
-func (t *Table) ServeList(_ context.Context, account rpc.Raw) ([]Sender, error) {
-	return t.localList(string(account)), nil
-}
-
-func (t *Table) localList(account string) (visible []Sender) {
-	viewer, _ := t.config.View().User(account)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	now := time.Now()
-	for k, e := range t.mu.senders {
-		if viewer.Super || k.Account == account {
-			visible = append(visible, Sender{
-				Key: k, WriteAge: ageOf(e.stored.last, now), RowsPerSecond: e.stored.perSecond(now),
-				Rejected: e.rejected, FailureAge: ageOf(e.failed, now), Reason: e.reason,
-				CeilingUsed: e.paced.perSecond(now) / float64(time.Second.Microseconds()),
-			})
-		}
-	}
-	return visible
 }
 
 // fetch calls all other hosts in parallel, and decodes their responses. It omits a host whose call

@@ -1,11 +1,14 @@
 // Package senders records which clients write to which databases, and which of their samples are
 // not stored. Package status decides what that means for the cluster's health.
 //
-// The host that receives a request records it in memory, in two places:
+// The host that receives a request records it in memory, in three places:
 //
 //   - The list of senders is for SHOW SENDERS. It is bounded, so it can forget a sender.
+//   - The failed logins of unknown senders are listed too. They have a bound of their own, because
+//     anybody can cause them.
 //   - The totals of each database and its accounts are for alarms. No number of senders displaces
 //     them. The hosts exchange and save them, so they outlive the process that recorded them.
+//     The list takes the last writes from them as well.
 //
 // All ages are measured on the monotonic clock, except for the time between two runs of a host.
 package senders
@@ -34,6 +37,8 @@ const (
 	maxSenders = 4096
 	// expiry is how long an idle sender stays listed. It outlasts a long weekend.
 	expiry = 7 * 24 * time.Hour
+	// unknownExpiry is the same for a client that has never logged in. A collector would have tried again by then.
+	unknownExpiry = 24 * time.Hour
 	// MaxReasonBytes bounds Sender.Reason.
 	MaxReasonBytes = 500
 
@@ -71,6 +76,7 @@ type Table struct {
 		sync.Mutex
 		senders     map[Key]*entry
 		accounts    map[string]*list.List // of *entry, the most recent first; no list is empty
+		unknown     map[string][]*entry   // failed logins by account, the most recent last
 		databases   map[string]*totals    // with the keys of status.Overview.Arrivals
 		outdated    bool                  // see status.Arrival.Outdated
 		reconnectBy time.Time             // until when the collectors may still be returning from this host's outage
@@ -107,6 +113,7 @@ func New(c Config) *Table {
 	t := &Table{config: c, saveSoon: loop.NewWaker()}
 	t.mu.senders = map[Key]*entry{}
 	t.mu.accounts = map[string]*list.List{}
+	t.mu.unknown = map[string][]*entry{}
 	t.mu.databases = map[string]*totals{}
 	return t
 }
@@ -185,7 +192,7 @@ func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, 
 	if sql.CheckDatabaseName(k.Database) != nil {
 		k.Database = "" // it could have any length
 	}
-	reason = strings.Clone(printable.Line(reason, MaxReasonBytes-len("...")))
+	reason = boundReason(reason)
 	database := t.visibleDatabase(k)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,6 +210,10 @@ func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, 
 		a.reason = "from " + k.Address + ": " + reason
 		t.recordEvent(&a.discarded, now)
 	}
+}
+
+func boundReason(reason string) string {
+	return strings.Clone(printable.Line(reason, MaxReasonBytes-len("...")))
 }
 
 // visibleDatabase returns k.Database, or "" if it is missing or hidden from the account. An

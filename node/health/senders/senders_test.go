@@ -211,6 +211,12 @@ func TestAccountsSurviveFailoverAndRestart(t *testing.T) {
 		if got := d.Accounts["feeder"]; d.Outdated || min(got.WriteAge, got.Expected).Round(time.Minute) != 64*time.Minute {
 			t.Errorf("three minutes later: %+v", d)
 		}
+		if list := b.List(t.Context(), "root"); len(list) != 1 || list[0].Key != feeder || list[0].WriteAge.Round(time.Minute) != 64*time.Minute {
+			t.Errorf("the silent collector is listed as %+v", list)
+		}
+		if list := b.List(t.Context(), "other"); len(list) > 0 {
+			t.Errorf("another account sees %+v", list)
+		}
 	})
 }
 
@@ -281,13 +287,15 @@ func TestWhichLockoutsRaiseAlarm(t *testing.T) {
 		account, address string
 		rows             int64
 		want             bool
+		listed           int
 	}{
-		"handshakes":        {"", feeder.Address, 0, true},
-		"logins":            {"feeder", feeder.Address, 0, true},
-		"a port scanner":    {"", "10.6.6.6", 0, false},
-		"a guessed account": {"feeder", "10.6.6.6", 0, false},
-		"another account":   {"grafana", feeder.Address, 0, false},
-		"another program":   {"", feeder.Address, 1, false},
+		"handshakes":        {"", feeder.Address, 0, true, 1},
+		"logins":            {"feeder", feeder.Address, 0, true, 1},
+		"a port scanner":    {"", "10.6.6.6", 0, false, 1},
+		"a guessed account": {"feeder", "10.6.6.6", 0, false, 2},
+		"a person":          {"root", "10.6.6.6", 0, false, 1},
+		"another account":   {"grafana", feeder.Address, 0, false, 1},
+		"another program":   {"", feeder.Address, 1, false, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a, _ := newPair(t)
@@ -297,11 +305,80 @@ func TestWhichLockoutsRaiseAlarm(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				a.Stored(feeder, c.rows)
 			}
-			if got := a.Arrivals()["d"].DiscardAge != status.Never; got != c.want || len(a.localList("root")) != 1 {
+			if got := a.Arrivals()["d"].DiscardAge != status.Never; got != c.want || len(a.localList("root")) != c.listed {
 				t.Errorf("%s: alarm %t, senders %v", name, got, a.localList("root"))
 			}
 		})
 	}
+}
+
+func TestFailedLoginsOfUnknownSenders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		a.Stored(feeder, 1)
+		for i := range 2 * maxSenders {
+			a.UnknownFailed(Key{"feeder", fmt.Sprint("address ", i), "d"}, "wrong password")
+			a.UnknownFailed(Key{"root", "10.6.6.6", fmt.Sprint("d", i)}, "wrong password")
+			a.UnknownFailed(Key{fmt.Sprint("guess", i), "10.6.6.6", "d"}, "wrong password")
+		}
+		typo := Key{"feeder", "new", "d"}
+		for range 20 {
+			time.Sleep(5 * time.Second)
+			a.UnknownFailed(typo, "wrong password")
+		}
+
+		list := b.List(t.Context(), "root")
+		if len(list) != 2+maxUnknown || list[0].Key != feeder {
+			t.Fatalf("got %+v, want the real sender, %d others of its account, and root", list, maxUnknown)
+		}
+		if got := list[maxUnknown]; got.Key != typo || got.Rejected != 20 || got.Reason != "wrong password" || got.State != StateFailing {
+			t.Errorf("the new collector is listed as %+v", got)
+		}
+		if a.Knows(typo) || a.Arrivals()["d"].DiscardAge != status.Never {
+			t.Error("a stranger can raise an alarm")
+		}
+
+		time.Sleep(unknownExpiry)
+		a.expire()
+		if len(a.mu.unknown) > 0 {
+			t.Errorf("%d accounts have not expired", len(a.mu.unknown))
+		}
+	})
+}
+
+func TestStates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newPair(t)
+		db := &a.config.View().Databases[0]
+		expect := func(when, want string) {
+			t.Helper()
+			a.expire()
+			var got string
+			for _, s := range a.List(t.Context(), "feeder") {
+				got += s.State
+			}
+			if got != want {
+				t.Errorf("%s: got %q, want %q", when, got, want)
+			}
+		}
+
+		db.MaxSilence = time.Hour
+		expect("after the grant", "")
+		time.Sleep(2 * time.Hour)
+		expect("it has never written", StateSilent)
+		a.Deferred(feeder, "no master")
+		time.Sleep(time.Second)
+		a.Stored(feeder, 1)
+		expect("a write after an error", StateWriting)
+		time.Sleep(30 * time.Minute)
+		expect("within MAX_SILENCE", StateWriting)
+		a.Refused(feeder, "no such table")
+		expect("an error after a write", StateFailing)
+		time.Sleep(2 * expiry)
+		expect("beyond MAX_SILENCE", StateSilent)
+		db.MaxSilence = 0
+		expect("without MAX_SILENCE", StateIdle)
+	})
 }
 
 func TestLockedOutPipeDiscardsNothing(t *testing.T) {

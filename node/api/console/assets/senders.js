@@ -3,15 +3,19 @@
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
-import { card, note, notice, numeric, table } from './widgets.js';
+import { badge, card, note, notice, numeric, table } from './widgets.js';
 
 const pauseMs = 10000;
 const maxShownSenders = 10;
 
 const ms = (time) => (time ? Date.parse(time) : 0);
 
-/** Sorts by the newest error, and then by the longest silence. */
-const worstFirst = (a, b) => ms(b.last_failure) - ms(a.last_failure) || ms(a.last_write) - ms(b.last_write);
+const stateTones = { silent: 'bad', failing: 'warn', idle: 'info', writing: 'good' }; // the most urgent first
+const rank = ({ state }) => Object.keys(stateTones).indexOf(state);
+
+/** Sorts by the state. Then a stranger, which has never written, comes last, and otherwise the newest error or the longest silence first. */
+const worstFirst = (a, b) => rank(a) - rank(b) || !a.last_write - !b.last_write ||
+  ms(b.last_failure) - ms(a.last_failure) || ms(a.last_write) - ms(b.last_write);
 
 /** Returns a card that keeps itself up to date until signal is aborted. */
 export function senderCard(signal) {
@@ -23,7 +27,7 @@ export function senderCard(signal) {
     show();
   };
   const show = () => update(content,
-    table(['Account', 'Address', 'Database', 'Last write', numeric('Rows/s'), numeric('Rejected'), 'Last error'],
+    table(['Account', 'State', 'Address', 'Database', 'Last write', numeric('Rows/s'), numeric('Rejected'), 'Last error'],
       senders.slice(0, limit).map(row), 'No sender is listed.'),
     senders.length > limit && html('button', { onclick: showAll }, `Show all ${senders.length} senders`));
   poll(signal, () => pauseMs, async () => {
@@ -34,11 +38,12 @@ export function senderCard(signal) {
       update(content, notice('warn', 'Cannot list the senders: ', error.message));
     }
   });
-  return card('Senders', content, note('Root and administrators see all senders, and other accounts their own. A host forgets its senders when it stops.'));
+  return card('Senders', content, note('Root and administrators see all senders, and other accounts their own. A host forgets its rates and errors when it stops.'));
 }
 
 const row = (sender) => [
-  sender.user_name, sender.address, sender.db_name, sender.last_write ? format.time(sender.last_write) : 'none recorded',
+  sender.user_name, badge(stateTones[sender.state], sender.state), sender.address || '–', sender.db_name || '–',
+  sender.last_write ? format.time(sender.last_write) : 'none recorded',
   format.number(sender.rows_per_second), format.number(sender.rejected),
   sender.last_failure && `${format.time(sender.last_failure)}: ${sender.last_reason}`,
 ];
