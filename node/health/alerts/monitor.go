@@ -24,8 +24,20 @@ type Monitor struct {
 	Log          *slog.Logger
 	// OnChange, if set, receives the active alarms whenever one has been raised or cleared.
 	OnChange func([]alarm.Alarm)
+	// Backdate, if set, returns a copy of the alarms in which those that have outlasted a restart have their original Since.
+	Backdate func([]alarm.Alarm) []alarm.Alarm
 
-	state atomic.Pointer[status.AlarmState]
+	state    atomic.Pointer[status.AlarmState]
+	observed atomic.Pointer[[]alarm.Alarm]
+}
+
+// observedAlarms is like Alarms, without Backdate. Notifications need that: an effect waits for its cause
+// to be raised by this process (alarm.Alarm.AwaitsCause).
+func (m *Monitor) observedAlarms() []alarm.Alarm {
+	if list := m.observed.Load(); list != nil {
+		return *list
+	}
+	return nil
 }
 
 // Alarms returns the active alarms, most urgent first.
@@ -54,7 +66,13 @@ func (m *Monitor) Run(ctx context.Context) error {
 		if len(changes) > 0 && m.OnChange != nil {
 			m.OnChange(board.Raised())
 		}
-		next := &status.AlarmState{Alarms: board.Raised(), Mode: mode, Since: now, Trend: catchUp.Step(now, overview)}
+
+		observed := board.Raised()
+		m.observed.Store(&observed)
+		next := &status.AlarmState{Alarms: observed, Mode: mode, Since: now, Trend: catchUp.Step(now, overview)}
+		if m.Backdate != nil {
+			next.Alarms = m.Backdate(observed)
+		}
 		if prev := m.state.Load(); prev != nil && prev.Mode == mode {
 			next.Since = prev.Since
 		}

@@ -56,7 +56,7 @@ type Sender struct {
 func NewSender(c SenderConfig) *Sender {
 	s := &Sender{config: c}
 	s.Notifier = &notify.Notifier{
-		Program: "tnode", Dir: c.DataDir, Targets: s.targets, Alarms: c.Monitor.Alarms, Duty: s.duty, Serving: c.Host.ClusterServes,
+		Program: "tnode", Dir: c.DataDir, Targets: s.targets, Alarms: c.Monitor.observedAlarms, Duty: s.duty, Serving: c.Host.ClusterServes,
 		Outbox: c.Outbox, ElectionTime: c.Monitor.ElectionTime, Log: c.Log,
 	}
 	c.Host.Handle(methodTest.Serve(s.serveTest))

@@ -94,6 +94,8 @@ type Recorder struct {
 		latest *Sample       // of this host; nil before the first
 		raised []alarm.Alarm // from the last SetAlarms
 		store  *store        // replaced once, when the files have been read
+
+		interrupted interruptions // by the last restart
 	}
 }
 
@@ -135,9 +137,18 @@ func (r *Recorder) SetAlarms(raised []alarm.Alarm) {
 	now := r.now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.mu.interrupted.forgetCleared(r.mu.raised, raised)
 	r.mu.raised = raised
 	r.mu.store.setAlarms(now, time.Now(), raised)
 	r.changed.Wake()
+}
+
+// Backdate returns a copy of raised, in which each alarm that has outlasted a restart of this host has its original Since.
+func (r *Recorder) Backdate(raised []alarm.Alarm) []alarm.Alarm {
+	now := r.now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.interrupted.backdate(now, time.Now(), raised)
 }
 
 // Run takes a sample every five seconds until ctx ends. It returns nil. If the disk hangs, Run returns
@@ -257,9 +268,10 @@ func (r *Recorder) load() error {
 	if damaged > 0 {
 		r.config.Log.Warn("skipped damaged records in the history of the console; its charts have gaps", "dir", r.dir, "records", damaged)
 	}
-	now := r.now()
+	now, interrupted := r.now(), s.interruptions()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.mu.interrupted = interrupted
 	for _, x := range r.mu.store.points[0].records {
 		s.addSample(x.value.at, x.value.hosts)
 	}

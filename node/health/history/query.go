@@ -156,13 +156,10 @@ func seriesOf(columns []column) []client.HistorySeries {
 // alarmsBetween returns the alarms that were raised at some time between from and to, newest first.
 func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm {
 	dates := newCalendar(now)
-	lastSample := map[uint32]moment{} // by process
+	lastSample := s.lastSamples()
 	for tier := range s.points {
 		for _, x := range slices.Backward(s.points[tier].records) {
 			dates.date(x.value.at) // an alarm may be older than Span, so it needs the anchors of the points
-			if last, ok := lastSample[x.value.at.Process]; !ok || x.value.at.since(last) > 0 {
-				lastSample[x.value.at.Process] = x.value.at
-			}
 		}
 	}
 

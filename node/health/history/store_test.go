@@ -226,6 +226,41 @@ func TestPastAlarms(t *testing.T) {
 	h.expectAlarms(time.Second, "dnode 2 1m0s ago active 1m0s")
 }
 
+func TestAlarmKeepsItsStartAcrossRestarts(t *testing.T) {
+	for name, c := range map[string]struct {
+		down, foundAfter time.Duration
+		clears, kept     bool
+	}{
+		"a reboot":               {down: 3 * time.Minute, foundAfter: interval, kept: true},
+		"a long stop":            {down: time.Hour},
+		"a new problem":          {down: time.Minute, foundAfter: time.Minute},
+		"it ended, and returned": {down: time.Minute, clears: true},
+	} {
+		h := newTestHost(t)
+		began := h.wall()
+		h.raise(alarm.HostOffline, "dnode 1")
+		for restarts := range 3 {
+			h.run(2*time.Hour, 1)
+			h.restart(c.down)
+			interrupted := h.interruptions()
+			h.run(c.foundAfter, 1)
+			raised := []alarm.Alarm{{Finding: alarm.Finding{Code: alarm.HostOffline, Object: "dnode 1"}, Since: h.wall()}}
+			h.setAlarms(h.now, h.wall(), raised)
+			if c.clears {
+				interrupted.forgetCleared(raised, nil)
+			}
+
+			want := h.wall()
+			if c.kept {
+				want = began
+			}
+			if got := interrupted.backdate(h.now, h.wall(), raised)[0].Since; !got.Equal(want) {
+				t.Errorf("%s, restart %d: since %v, want %v", name, restarts+1, got, want)
+			}
+		}
+	}
+}
+
 // alarm.Board keeps the start time of a problem that returns soon.
 func TestIntermittentAlarmHasOneRecord(t *testing.T) {
 	h := newTestHost(t)
