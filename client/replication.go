@@ -173,6 +173,14 @@ type IncomingDatabase struct {
 	Health SiteHealth `json:"health,omitzero"`
 }
 
+// Abandoned reports whether the source has no interval, and has made no contact for a week before now.
+// Its pipe was probably dropped, which a sink is not told.
+//
+// Unstable: it may change in any release.
+func (x IncomingDatabase) Abandoned(now time.Time) bool {
+	return x.State == SourceLate && x.IntervalSeconds == 0 && now.Sub(x.LastContact) >= 7*24*time.Hour
+}
+
 // SiteHealth is the last report of a site to its hub. The hub cannot verify it.
 //
 // Unstable: it may change in any release.

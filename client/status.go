@@ -52,6 +52,9 @@ type Status struct {
 	// ComparisonRound is how long the scheduled comparisons take to read every unchanged day once.
 	ComparisonRound time.Duration `json:"comparison_round_ns,omitzero"`
 
+	// MayOperate is set if the account may drain a machine or switch over.
+	MayOperate bool `json:"may_operate,omitzero"`
+
 	Checklist []SetupStep `json:"checklist,omitempty"`
 	// SessionSeed is part of the MQTT client IDs of collectors. Release 0.3.0 omits it, and uses Cluster.
 	SessionSeed string `json:"session_seed,omitempty"`
@@ -169,7 +172,10 @@ type Failover struct {
 	To    string    `json:"to"`
 	Cause string    `json:"cause"`
 	Info  string    `json:"info"`
-	// Milliseconds is the time from the previous master's last message to the takeover.
+	// LastContact is when the previous master was last known to be healthy, by the same clock as At. It is zero
+	// if that is unknown, as after a stop of all hosts. Of the durations, only VoteMilliseconds is then set.
+	LastContact time.Time `json:"last_contact,omitzero"`
+	// Milliseconds is the time from LastContact to the takeover.
 	Milliseconds int64 `json:"ms"`
 	// DetectionMilliseconds is the time from when the previous master was last healthy to the election.
 	DetectionMilliseconds int64 `json:"detection_ms"`

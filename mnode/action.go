@@ -248,9 +248,9 @@ func (m *Master) logFailover(f meta.Failover) {
 	lastHealthy, detection, write := f.Times()
 	log := m.log
 	if !lastHealthy.IsZero() {
-		log = log.With("last_contact", lastHealthy)
+		log = log.With("last_contact", lastHealthy,
+			"detection", detection.Round(time.Millisecond), "first_write", write.Round(time.Millisecond))
 	}
 	log.Info("master change recorded", "from", f.From, "to", f.To, "cause", f.Cause.String(), "info", f.Info(), "groups", f.Groups,
-		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond),
-		"first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
+		"vote", f.Vote.Round(time.Millisecond), "mode", f.Mode.String())
 }

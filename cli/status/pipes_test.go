@@ -19,7 +19,7 @@ func TestPipesOnTheScreen(t *testing.T) {
 	})
 	p.printIncoming([]client.IncomingDatabase{
 		{Database: "plant", From: "b2:6030", State: client.SourceConnected, LastContact: p.at.Add(-time.Second), LagSeconds: new(int64(1)), Bytes: 1_500_000},
-		{Database: "gone", State: client.SourceLate, LastContact: p.at.Add(-maxSourceIdle)},
+		{Database: "gone", State: client.SourceLate, LastContact: p.at.Add(-7 * 24 * time.Hour)},
 	})
 	var sites []client.IncomingDatabase
 	for i := range int64(200) {
@@ -29,7 +29,7 @@ func TestPipesOnTheScreen(t *testing.T) {
 		})
 	}
 	sites[2] = client.IncomingDatabase{Database: "plant_ship50", State: client.SourceLate, IntervalSeconds: 60}
-	sites[0] = client.IncomingDatabase{Database: "plant_ship70", State: client.SourceSilent, IntervalSeconds: 60, LastContact: p.at.Add(-2 * maxSourceIdle)}
+	sites[0] = client.IncomingDatabase{Database: "plant_ship70", State: client.SourceSilent, IntervalSeconds: 60, LastContact: p.at.Add(-2 * 7 * 24 * time.Hour)}
 	sites[1].Health = client.SiteHealth{Version: "0.3.0", Level: "warning", Alarms: []string{"HOST_OFFLINE", "ROLLUP_FAILING"}}
 	sites[3].Health = client.SiteHealth{Version: "0.3.0", Level: "ok"}
 	p.printIncoming(sites)

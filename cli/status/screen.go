@@ -272,9 +272,12 @@ func (p *page) printFailovers(list []client.Failover) {
 	}
 	rows := [][]string{{"recent master changes", "", "after", ""}}
 	for _, f := range list {
+		after := "-"
+		if f.From != "" && f.From != f.To {
+			after = fmt.Sprintf("%d ms", f.Milliseconds)
+		}
 		rows = append(rows, []string{
-			f.At.In(p.at.Location()).Format(time.DateTime), strings.TrimPrefix(f.From+" to "+f.To, " to "),
-			fmt.Sprintf("%d ms", f.Milliseconds), f.Cause,
+			f.At.In(p.at.Location()).Format(time.DateTime), strings.TrimPrefix(f.From+" to "+f.To, " to "), after, f.Cause,
 		})
 	}
 	p.Table(rows)
@@ -287,11 +290,21 @@ func (p *page) printAlarms(list []client.Alarm) {
 	}
 	p.Printf("\nalarms    %d, the most urgent first; tnode help ALARM explains each\n", len(list))
 	for _, a := range GroupAlarms(list) {
-		p.Printf("\n%s %s, %s for %s\n", p.Paint.Level(a.Level, a.Code), a.Object, a.Level, screen.FormatDuration(p.at.Sub(a.Since)))
+		p.Printf("\n%s %s, %s for %s\n", p.Paint.Level(a.Level, a.Code), a.Object, a.Level, p.ageOfGroup(a, list))
 		p.Wrapped("  ", a.Description)
 		p.Wrapped("  action: ", a.Action)
 	}
 }
+
+// ageOfGroup returns how long the alarms of a group have lasted, as a range if they differ.
+func (p *page) ageOfGroup(group client.Alarm, all []client.Alarm) string {
+	members := slices.DeleteFunc(slices.Clone(all), func(a client.Alarm) bool { return groupKey(a) != groupKey(group) })
+	slices.SortFunc(members, func(a, b client.Alarm) int { return b.Since.Compare(a.Since) })
+	ages := []string{screen.FormatDuration(p.at.Sub(members[0].Since)), screen.FormatDuration(p.at.Sub(members[len(members)-1].Since))}
+	return strings.Join(slices.Compact(ages), " to ")
+}
+
+func groupKey(a client.Alarm) [3]string { return [3]string{a.Code, a.Description, a.Action} }
 
 // maxShownObjects limits how many objects a group of alarms names. SHOW ALARMS lists all.
 const maxShownObjects = 3
@@ -299,18 +312,17 @@ const maxShownObjects = 3
 // GroupAlarms merges the alarms that differ only in their object and start time.
 // A group takes the position and the start time of its first alarm. Its Object lists their titles.
 func GroupAlarms(list []client.Alarm) []client.Alarm {
-	key := func(a client.Alarm) [3]string { return [3]string{a.Code, a.Description, a.Action} }
 	var groups []client.Alarm
 	objects := map[[3]string][]string{}
 	for _, a := range list {
-		if objects[key(a)] == nil {
+		if objects[groupKey(a)] == nil {
 			groups = append(groups, a)
 		}
-		objects[key(a)] = append(objects[key(a)], cmp.Or(a.Title, a.Object))
+		objects[groupKey(a)] = append(objects[groupKey(a)], cmp.Or(a.Title, a.Object))
 	}
 	for i, a := range groups {
-		slices.Sort(objects[key(a)])
-		groups[i].Object = printable.List(objects[key(a)], maxShownObjects)
+		slices.Sort(objects[groupKey(a)])
+		groups[i].Object = printable.List(objects[groupKey(a)], maxShownObjects)
 	}
 	return groups
 }
@@ -342,19 +354,12 @@ func (p *page) printPipes(list []client.Pipe) {
 	}
 }
 
-const (
-	// maxSourceIdle is how long an inactive source without an interval is shown. A sink is not notified
-	// when a pipe is dropped.
-	maxSourceIdle = 7 * 24 * time.Hour
-	// maxShownSources is the maximum number of incoming databases listed.
-	maxShownSources = 8
-)
+// maxShownSources is the maximum number of incoming databases listed.
+const maxShownSources = 8
 
 // printIncoming prints the databases that other clusters feed. The list has the worst first.
 func (p *page) printIncoming(list []client.IncomingDatabase) {
-	list = slices.DeleteFunc(slices.Clone(list), func(x client.IncomingDatabase) bool {
-		return x.State == client.SourceLate && x.IntervalSeconds == 0 && p.at.Sub(x.LastContact) >= maxSourceIdle
-	})
+	list = slices.DeleteFunc(slices.Clone(list), func(x client.IncomingDatabase) bool { return x.Abandoned(p.at) })
 	if len(list) == 0 {
 		return
 	}

@@ -90,7 +90,7 @@ func TestScreen(t *testing.T) {
 			for i := range s.Machines[:2] {
 				s.Machines[i].Reason = "disk full: see the alarms"
 				s.Alarms = append(s.Alarms, client.Alarm{
-					Code: "DISK_FULL", Level: "critical", Object: s.Machines[i].Name, Since: at.Add(-time.Minute),
+					Code: "DISK_FULL", Level: "critical", Object: s.Machines[i].Name, Since: at.Add(-time.Duration(i+1) * time.Minute),
 					Description: "the disk of /var/lib/tnode is full: this host takes no more rows", Action: "free space there or make the disk larger; it heals by itself",
 				})
 			}

@@ -49,16 +49,20 @@ func FailoverIndex(list []Failover, name consensus.Leadership) int {
 // Times returns when the former leader was last known to be healthy, and the delays from then to
 // the election campaign and to the first write. A host with a hung disk keeps sending messages, so
 // in that case the times count from the disk's last response.
+//
+// All results are zero if no other host saw the outage begin. A leader that has just started, or
+// that follows itself, counts only from when it noticed, however long it was down or paused.
 func (f Failover) Times() (lastHealthy time.Time, detection, firstWrite time.Duration) {
+	if f.From == 0 || f.From == f.To {
+		return time.Time{}, 0, 0
+	}
+
 	lastHealthy, detection, firstWrite = f.LastContact, f.Detection, f.FirstWrite
 	if f.Cause == consensus.CauseDiskHung && !lastHealthy.IsZero() {
 		lastHealthy, detection = lastHealthy.Add(-f.StalledFor), detection+f.StalledFor
 		if firstWrite > 0 {
 			firstWrite += f.StalledFor
 		}
-	}
-	if f.From == 0 {
-		lastHealthy = time.Time{}
 	}
 	return lastHealthy, detection, firstWrite
 }

@@ -51,6 +51,7 @@ func TestSourceWithInterval(t *testing.T) {
 		codes        alarm.Code
 	}{
 		{15 * time.Minute, client.SourceConnected, "", ""},
+		{15 * time.Minute, client.SourceLate, "source_late", ""},
 		{17 * time.Minute, client.SourceConnected, "silent", alarm.NoData},
 		{2 * time.Hour, client.SourceSilent, "source_silent", alarm.NoData + alarm.NoData},
 	} {

@@ -92,6 +92,7 @@ func Restrict(s client.Status, v *meta.View, user string) client.Status {
 	masker := v.Masker(user)
 	mask := masker.Text
 
+	s.MayOperate = account.Super
 	s.Hidden = sumHidden(s.Databases, hidden)
 	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
 
@@ -183,16 +184,19 @@ var publicObject = regexp.MustCompile(`^(cluster|metadata|(spare )?arbitrator|dn
 func FailoverRows(all []meta.Failover) []client.Failover {
 	list := []client.Failover{}
 	for _, f := range all {
-		_, detection, firstWrite := f.Times()
+		lastContact, detection, firstWrite := f.Times()
 		c := client.Failover{
 			At:                     f.At,
 			To:                     DnodeName(f.To),
 			Cause:                  f.Cause.String(),
 			Info:                   f.Info(),
-			Milliseconds:           (f.Detection + f.Vote).Milliseconds(),
+			LastContact:            lastContact,
 			DetectionMilliseconds:  detection.Milliseconds(),
 			VoteMilliseconds:       f.Vote.Milliseconds(),
 			FirstWriteMilliseconds: firstWrite.Milliseconds(),
+		}
+		if !lastContact.IsZero() {
+			c.Milliseconds = (detection + f.Vote).Milliseconds()
 		}
 		if f.From != 0 {
 			c.From = DnodeName(f.From)

@@ -45,6 +45,7 @@ func TestSummary(t *testing.T) {
 	built := o.Summary(state, client.Status{EndPoint: "a:6030", At: at, Started: at})
 	built.Failovers = FailoverRows([]meta.Failover{{
 		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
+		LastContact: at.Add(-130 * time.Millisecond),
 	}})
 	got, err := json.MarshalIndent(built, "", " ")
 	if err != nil {

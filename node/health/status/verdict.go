@@ -180,7 +180,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 			verdict.Blocks = append(verdict.Blocks, db.Name)
 		}
 
-		groupResult := reports.WithoutAll(absent, g.ID)
+		groupResult := withSilentVoter(reports.WithoutAll(absent, g.ID), g, reports, absent)
 		if groupResult.Leads {
 			verdict.Leads++
 		}
@@ -230,6 +230,44 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		verdict.Stall = 0
 	}
 	return verdict
+}
+
+// withSilentVoter blames a remaining voter that has not responded, if there is one, in place of a host that is behind.
+// Every follower counts as behind while the arbitrator stands in for the silent one, so waiting would not help.
+func withSilentVoter(result core.Verdict, g meta.Group, reports core.HealthReports, absent []id.UUID) core.Verdict {
+	if result.Obstacle != core.ObstacleBehind && result.Obstacle != core.ObstacleStopped {
+		return result
+	}
+	for _, m := range g.DataMembers() {
+		_, responded := reports[m.UUID]
+		if !responded && !m.Joining && !slices.Contains(absent, m.UUID) {
+			result.Obstacle, result.Host = core.ObstacleSilent, m.UUID
+			break
+		}
+	}
+	return result
+}
+
+// silentSite returns the name and the hosts of the site of host, if the cluster has another site and no voter
+// of this one has responded. Otherwise it returns "".
+func silentSite(v *meta.View, reports core.HealthReports, host id.UUID) string {
+	silent, _ := v.DnodeOf(host)
+	site := silent.Labels.Site
+	if site == "" || len(v.Sites()) < 2 {
+		return ""
+	}
+
+	var names []string
+	for _, d := range v.CurrentDnodes() {
+		if d.Labels.Site != site || d.Learner {
+			continue
+		}
+		if _, responded := reports[d.UUID]; responded {
+			return ""
+		}
+		names = append(names, meta.MachineName(d.ID))
+	}
+	return "site " + site + " (" + strings.Join(names, ", ") + ")"
 }
 
 // WithAlarms returns v with a further reason for each raised alarm that forbids switching off its target.
@@ -378,7 +416,8 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 		}
 		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER SET arbitrator 'HOST:6042'"
 	case core.ObstacleSilent:
-		return name(result.Host) + " is unreachable: bring it back first; if it runs, check the network to it, including the MTU"
+		return cmp.Or(silentSite(v, reports, result.Host), name(result.Host)) +
+			" is unreachable: bring it back first; if it runs, check the network to it, including the MTU"
 	case core.ObstacleUnfit:
 		return fmt.Sprintf("%s %s: run tnode status there", name(result.Host), reports[result.Host].Unfit)
 	case core.ObstacleStopped:

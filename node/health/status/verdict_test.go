@@ -172,3 +172,31 @@ func TestClosedClientPort(t *testing.T) {
 		}
 	}
 }
+
+// While a site is dead, the follower in the other one counts as behind. Waiting for it would never end.
+func TestDeadSiteIsNamed(t *testing.T) {
+	q := healthySafetyInput()
+	q.Dnodes[0].Labels.Site, q.Dnodes[1].Labels.Site = "b", "b"
+	for _, n := range []id.Host{4, 5} {
+		m := core.Member{Replica: id.Replica(n), UUID: id.UUID{byte(n)}}
+		q.Dnodes = append(q.Dnodes, meta.Dnode{ID: n, UUID: m.UUID, Labels: meta.Labels{Site: "a"}})
+		q.Groups[0].Members = append(q.Groups[0].Members, meta.Member{Replica: m.Replica, Dnode: n, UUID: m.UUID})
+		q.lead.Members = append(q.lead.Members, core.MemberStatus{Member: m})
+	}
+	q.Databases[0].Options.Replica, q.lead.Arbitrator = 4, core.ArbitratorEngaged
+	reports := core.HealthReports{{1}: {Groups: map[id.Group]core.GroupHealth{2: q.lead}}, {2}: {Groups: map[id.Group]core.GroupHealth{2: q.follow}}}
+	expect := func(want string, machines ...string) {
+		t.Helper()
+		for _, name := range machines {
+			machine, _ := FindMachine(q.View, name)
+			got := CheckSafety(q.View, true, reports, Target{Machine: machine}, 0).Reasons
+			if len(got) != 1 || !strings.HasPrefix(got[0], want) {
+				t.Errorf("without %s: got %q, want only %q", name, got, want)
+			}
+		}
+	}
+
+	expect("site a (dnode 4, dnode 5) is unreachable", "1", "2", "arbitrator")
+	reports[id.UUID{4}] = core.HealthReport{}
+	expect("dnode 5 is unreachable", "1", "arbitrator")
+}

@@ -279,14 +279,18 @@ func (l *Lister) showFailovers() *route.Part {
 		varchar("mode", 12), varchar("info", 256))
 	for _, f := range l.config.Cluster.Failovers() {
 		lastContact, detection, write := f.Times()
+		var detectionMs sql.Value
+		if !lastContact.IsZero() {
+			detectionMs = integer(detection.Milliseconds())
+		}
 		t.AddRow(timeOrNull(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
-			integer(int64(f.Groups)), timeOrNull(lastContact), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
+			integer(int64(f.Groups)), timeOrNull(lastContact), detectionMs, integer(f.Vote.Milliseconds()),
 			firstWrite(write), modeOrNull(f.Mode), text(f.Info()))
 	}
 	return t
 }
 
-// firstWrite returns d in milliseconds, or NULL if there has been no write yet.
+// firstWrite returns d in milliseconds, or NULL if it is unknown, or there has been no write yet.
 func firstWrite(d time.Duration) sql.Value {
 	if d == 0 {
 		return sql.Value{}

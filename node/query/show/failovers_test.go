@@ -30,7 +30,11 @@ func TestFailoverColumns(t *testing.T) {
 	hung := killed
 	hung.Cause, hung.StalledFor = consensus.CauseDiskHung, 500*time.Millisecond
 	start := killed
-	start.From, start.Cause, start.Mode, start.FirstWrite = 0, consensus.CauseStart, consensus.ModeUnknown, 0
+	start.From, start.Cause = 0, consensus.CauseStart
+	resumed := killed
+	resumed.From, resumed.Cause = resumed.To, consensus.CauseFrozen
+	unwritten := killed
+	unwritten.Mode, unwritten.FirstWrite = consensus.ModeUnknown, 0
 	for _, c := range []struct {
 		name   string
 		change meta.Failover
@@ -44,9 +48,13 @@ func TestFailoverColumns(t *testing.T) {
 		{"hung disk, measured from the start of the stall", hung, map[string]string{
 			"last_contact": "1700000007800", "detection_ms": "1100", "vote_ms": "70", "first_write_ms": "1300",
 		}},
-		{"no previous leader and no write", start, map[string]string{
-			"from_dnode": "NULL", "last_contact": "NULL", "detection_ms": "600", "vote_ms": "70", "first_write_ms": "NULL", "mode": "NULL",
+		{"the outage began before the host started", start, map[string]string{
+			"from_dnode": "NULL", "last_contact": "NULL", "detection_ms": "NULL", "vote_ms": "70", "first_write_ms": "NULL",
 		}},
+		{"the outage began before the master resumed", resumed, map[string]string{
+			"from_dnode": "5", "last_contact": "NULL", "detection_ms": "NULL", "first_write_ms": "NULL",
+		}},
+		{"no write", unwritten, map[string]string{"detection_ms": "600", "first_write_ms": "NULL", "mode": "NULL"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := map[string]string{}
