@@ -31,7 +31,7 @@ const (
 	StateSilent  = "silent"  // it has stored no row within MAX_SILENCE of its database
 	StateFailing = "failing" // it has failed recently, and has stored no row since
 	StateIdle    = "idle"    // it has stored no row recently, and no MAX_SILENCE applies
-	StateWriting = "writing"
+	StateActive  = "active"
 )
 
 // List returns the senders that an account may see, sorted by their keys. A super user sees all senders, and any other
@@ -69,7 +69,7 @@ func (s Sender) stateIn(db meta.Database) string {
 	case !hasLimit && silence > status.ArrivalWindow:
 		return StateIdle
 	}
-	return StateWriting
+	return StateActive
 }
 
 // lastWrites returns the senders in the totals that an account may see. They include every account that NO_DATA

@@ -182,8 +182,8 @@ func (o Overview) arriving() client.Answer {
 		return warning("silent", "Data is missing", "no rows within MAX_SILENCE for "+printable.List(objects, maxNames)+"; see the senders")
 	}
 	if objects := o.sourcesIn(client.SourceLate); len(objects) > 0 {
-		return warning("source_late", "A pipe is late", "the source of "+printable.List(objects, maxNames)+
-			" has missed a contact; check it and its link, or retire it with ALTER DATABASE name REPLICATE 0")
+		return warning("source_late", "A pipe is late",
+			"the source of "+printable.List(objects, maxNames)+" has missed a contact; check that cluster and its link")
 	}
 
 	age, rate := Never, 0.0

@@ -10,7 +10,7 @@ const maxShownSenders = 10;
 
 const ms = (time) => (time ? Date.parse(time) : 0);
 
-const stateTones = { silent: 'bad', failing: 'warn', idle: 'info', writing: 'good' }; // the most urgent first
+const stateTones = { silent: 'bad', failing: 'warn', idle: 'info', active: 'good' }; // the most urgent first
 const rank = ({ state }) => Object.keys(stateTones).indexOf(state);
 
 /** Sorts by the state. Then a stranger, which has never written, comes last, and otherwise the newest error or the longest silence first. */
