@@ -47,8 +47,9 @@ function summary(status, alarms) {
 
 function showClusters() {
   const order = Object.keys(states);
+  const search = byId('filter').value.trim().toLowerCase();
   const matching = clusters
-    .filter((c) => [c.cluster, c.name, c.state, ...c.hosts.map((h) => h.end_point)].join(' ').includes(byId('filter').value.trim()))
+    .filter((c) => [c.cluster, c.name, c.state, ...c.hosts.map((h) => h.end_point)].join(' ').toLowerCase().includes(search))
     .sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state));
   const host = (h) => html('div', null, h.end_point, ' ',
     h.connected ? h.leads > 0 && html('b', null, 'master') : badge('bad', 'not connected'));

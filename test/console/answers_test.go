@@ -1,6 +1,7 @@
 package console
 
 import (
+	"net/http"
 	"regexp"
 	"strconv"
 	"strings"
@@ -27,10 +28,13 @@ func TestAnswersAreNotOptimistic(t *testing.T) {
 	})
 	p := open(t, c.Hosts[0].HTTP).logIn("watcher", "a long password")
 	p.expect(".answer", "Maintenance in progress")
+	p.expectFocus("nav [aria-current=page]")
 	programs.Query(t, c.Client, "UNDROP DATABASE secret")
 	p.expect(".answer", "One copy only", "Nothing", "dnode 2 ("+c.Hosts[1].Peer+") is drained, but needed now")
 
 	p.press("Operations")
+	p.expect("main button:disabled", "Drain…", "Undrain…")
+	p.captureSizes("operations-without-right")
 	p.press("Can I reboot? arbitrator")
 	p.expect("dialog .notice", "arbitrator")
 	c.Hosts[0].Freeze()
@@ -62,6 +66,47 @@ func TestSpareAndReadOnlyAreShown(t *testing.T) {
 	p.expect(".answer", "Spare arbitrator is offline", "Any one machine")
 	p.expect("main", "SPARE_UNAVAILABLE")
 	p.capture("spare-down")
+	checkSenders(t, c, p)
+}
+
+// checkSenders checks that the collectors that need attention come first, even while the host that they used is down.
+func checkSenders(t *testing.T, c *programs.Cluster, p tab) {
+	programs.Query(t, c.Client, "CREATE DATABASE hall REPLICA 2 MAX_SILENCE 1s")
+	programs.Query(t, c.Client, "CREATE DATABASE yard REPLICA 2")
+	write := func(host int, user, password, database string, want int) {
+		programs.Await(t, user+" is answered", func() bool {
+			url := "http://" + user + ":" + password + "@" + c.Hosts[host].HTTP + "/write?db=" + database
+			request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader("m v=1"))
+			must(t, err)
+			response, err := http.DefaultClient.Do(request)
+			must(t, err)
+			must(t, response.Body.Close())
+			return response.StatusCode == want
+		})
+	}
+	for user, database := range map[string]string{"stopped": "hall", "unused": "hall", "mistyped": "yard", "busy": "yard"} {
+		programs.Query(t, c.Client, "CREATE USER "+user+" PASS 'password-1'")
+		programs.Query(t, c.Client, "GRANT INSERT ON "+database+".* TO "+user)
+	}
+	write(1, "stopped", "password-1", "hall", http.StatusNoContent)
+	write(0, "mistyped", "pasword-1", "yard", http.StatusUnauthorized)
+	write(0, "busy", "pasword-1", "yard", http.StatusUnauthorized)
+	write(0, "busy", "password-1", "yard", http.StatusNoContent)
+	p.expect(".alarm h3", "(user stopped)", "(user unused)")
+
+	c.Hosts[1].StopWith(syscall.SIGKILL)
+	p.reload()
+	p.expect(".senders td:first-child", "stopped\nunused\nmistyped\nbusy")
+	p.expect(".senders .badge", "silent", "failing", "active")
+	p.expect(".senders tbody tr:first-child", "127.0.0.")
+	p.expect(".senders", "Authentication failure")
+	p.captureSizes("senders")
+
+	merged := p.MustEval(`async () => (await import('./assets/widgets.js')).alarmCard([['a', 1], ['b', 2], ['c', 1]]
+		.map(([object, day]) => ({ code: 'NO_DATA', object, since: '2026-03-0' + day + 'T00:00:00Z' }))).textContent`).Str()
+	if want := "a, c, since 2026-03-01 00:00:00; b, since 2026-03-02 00:00:00"; !strings.Contains(merged, want) {
+		t.Errorf("merged alarms are shown as %q, want %q", merged, want)
+	}
 }
 
 // The demo keeps writing after it has returned, even if root's password changes.

@@ -178,6 +178,34 @@ func (p tab) click(label string) {
 	p.activate(label, true)
 }
 
+// expectFocus waits until the keyboard's focus is on an element that matches a CSS selector.
+func (p tab) expectFocus(selector string) {
+	p.t.Helper()
+	programs.AwaitAfter(p.t, 0, "the focus is on "+selector, func() (bool, string) {
+		focused := p.MustEval(`(selector) => document.activeElement.matches(selector)`, selector).Bool()
+		return focused, p.MustEval(`() => document.activeElement.cloneNode().outerHTML`).Str()
+	})
+}
+
+// reload loads the page again, with its URL and its storage.
+func (p tab) reload() {
+	p.t.Helper()
+	p.MustEval(`() => { window.isOld = true; location.reload() }`)
+	programs.Await(p.t, "the page is reloaded", func() bool {
+		loaded, err := p.Eval(`() => !window.isOld && document.readyState === 'complete'`)
+		return err == nil && loaded.Value.Bool()
+	})
+}
+
+// captureSizes captures the page at the size of a phone, and then at that of a desktop, which it keeps.
+func (p tab) captureSizes(name string) {
+	p.t.Helper()
+	p.MustSetViewport(375, 700, 1, false)
+	p.capture("phone-" + name)
+	p.MustSetViewport(1280, 720, 1, false)
+	p.capture(name)
+}
+
 // run runs a statement on the query page.
 func (p tab) run(statement string) {
 	p.t.Helper()

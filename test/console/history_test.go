@@ -70,11 +70,15 @@ func TestHistoryAndName(t *testing.T) {
 		return grown, ""
 	})
 	p.expect("main", "HOST_OFFLINE", "still raised")
+	p.press("Overview")
+	p.expect("main", p.history().Failovers[0].LastContact.UTC().Format(time.DateTime)+": the process of", "took over after")
+	offlineSince := p.MustElementR(".alarm h3", "HOST_OFFLINE").MustText()
 
 	// The survivor is killed too, and returns without a master.
 	before := p.history()
 	survivor.StopWith(syscall.SIGKILL)
 	p.load(c.Arbitrator.HTTP)
+	p.MustElement("#filter").MustInput("kÖLN")
 	p.expect("tbody", name, "offline")
 	p.capture("fleet-named")
 	c.Arbitrator.StopWith(syscall.SIGKILL)
@@ -96,6 +100,8 @@ func TestHistoryAndName(t *testing.T) {
 	p.capture("history-restarted")
 	p.press("30 days")
 	p.expect("main", "60 min", "HOST_OFFLINE")
+	p.reload()
+	p.expect("main", "60 min", "HOST_OFFLINE")
 	p.MustEval(`() => document.querySelector('.past-alarms button').click()`)
 	p.expect("main", "mean of 5 s")
 	p.press("Earlier")
@@ -104,4 +110,13 @@ func TestHistoryAndName(t *testing.T) {
 	p.MustSetViewport(375, 700, 1, false)
 	p.expect("main", "HOST_OFFLINE")
 	p.capture("phone-history-restarted")
+
+	// No host saw the whole outage, so none can state its length.
+	c.Arbitrator.Start()
+	p.expect("tbody", "had just started", "unknown")
+	p.captureSizes("history-full-outage")
+	p.press("Overview")
+	p.expect("main", "The length of the outage is unknown")
+	p.expect(".alarm h3", offlineSince)
+	p.captureSizes("full-outage")
 }

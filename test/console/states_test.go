@@ -3,6 +3,11 @@ package console
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -166,7 +171,9 @@ func TestTwoSites(t *testing.T) {
 	p.press("Drain… dnode 2")
 	p.press("Drain")
 	p.expect("dialog", "Yes, dnode 2 may be switched off", "It is drained")
+	p.expect("main", "Undrain…")
 	p.press("Close")
+	p.expectFocus("main .card")
 	p.press("Undrain… dnode 2")
 	p.press("Undrain")
 	p.expect("dialog", "has ended")
@@ -181,10 +188,22 @@ func TestTwoSites(t *testing.T) {
 
 	p.press("Overview")
 	p.expect("main", "moved to the primary site")
+	p.press("Operations")
+	p.press("Can I reboot? dnode 1")
+	p.expect("dialog", "Yes, dnode 1 may be switched off")
 	c.Hosts[0].StopWith(syscall.SIGKILL)
+	p.expect("dialog", "dnode 1 is offline")
+	p.press("Close")
+	p.press("Overview")
 	p.expect(".answer", "dnode 1 ("+c.Hosts[0].Peer+") is offline", "Nothing")
 	c.Hosts[2].StopWith(syscall.SIGKILL)
 	p.press("Operations")
+	for _, machine := range []string{"dnode 2", "dnode 4", "arbitrator"} {
+		p.press("Can I reboot? " + machine)
+		p.expect("dialog li:first-child", "site a (dnode 1, dnode 3) is unreachable")
+		p.captureSizes("reboot-site-down")
+		p.press("Close")
+	}
 	p.press("Switch over… to site a")
 	p.expect("dialog", "Failed: all hosts of both sites are ready")
 	p.expect("dialog button:disabled", "Switch over")
@@ -194,12 +213,28 @@ func TestTwoSites(t *testing.T) {
 	p.capture("site-down")
 }
 
+// linkTo returns the address of a proxy for an HTTP endpoint. After cut, it answers no request.
+func linkTo(t *testing.T, endPoint string) (address string, cut func()) {
+	var isCut atomic.Bool
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: endPoint})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if isCut.Load() {
+			<-t.Context().Done()
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String(), func() { isCut.Store(true) }
+}
+
 func TestPipeAndFleet(t *testing.T) {
 	t.Parallel()
 	c, sink := programs.NewCluster(t, 2).Start(), programs.NewCluster(t, 1).Start()
 	programs.Query(t, c.Client, "CREATE DATABASE plant REPLICA 2")
 	programs.Query(t, c.Client, createMeters)
-	programs.Query(t, c.Client, "CREATE PIPE shore WITH SINK ('sink.node-urls'='"+sink.Hosts[0].HTTP+"')")
+	link, cut := linkTo(t, sink.Hosts[0].HTTP)
+	programs.Query(t, c.Client, "CREATE PIPE shore WITH SINK ('sink.node-urls'='"+link+"')")
 	keepWriting(t, c.Client)
 	p := open(t, sink.Hosts[0].HTTP).logIn("root", "taosdata")
 	p.expect("main", "One copy only", "Nothing")
@@ -214,7 +249,7 @@ func TestPipeAndFleet(t *testing.T) {
 	p.expect("main", "pipe shore is interrupted", "still running for plant")
 	programs.Query(t, c.Client, "DROP DATABASE refused")
 	p.expect(".answer.good", "In sync")
-	sink.Hosts[0].StopWith(syscall.SIGKILL)
+	cut()
 	p.expect("main", "Remote copy is behind", "pipe shore is interrupted")
 	p.capture("pipe-interrupted")
 	programs.Query(t, c.Client, "STOP PIPE shore")
@@ -228,4 +263,10 @@ func TestPipeAndFleet(t *testing.T) {
 	p.capture("fleet")
 	c.Arbitrator.StopWith(syscall.SIGKILL)
 	p.expect("#banner", "not answering")
+
+	// The sink needs 75 seconds to notice the cut.
+	p.load(sink.Hosts[0].HTTP)
+	p.expect(".answer.warn", "A pipe is late", "database plant")
+	p.expect("main", "Pipes from other clusters", "shore")
+	p.captureSizes("pipe-late")
 }

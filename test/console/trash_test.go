@@ -13,10 +13,12 @@ func (p tab) restore(row, outcome string) {
 	p.MustEval(`(text) => [...document.querySelectorAll('tbody tr')].find((r) => r.innerText.includes(text)).querySelector('button').click()`, row)
 	p.press("Restore")
 	p.expect("dialog .notice", outcome)
+	p.expectFocus("dialog")
 	p.capture("trash-dialog")
 	p.press("Close")
 	// The browser delivers the close event later. Its handler removes the dialog and empties the list.
 	programs.Await(p.t, "the dialog is removed", func() bool { return !p.MustHas("dialog") })
+	p.expectFocus(":not(body)")
 }
 
 func TestTrash(t *testing.T) {
@@ -48,6 +50,9 @@ func TestTrash(t *testing.T) {
 	}
 
 	switchTo("root", "taosdata", "Query")
+	checkEditor(t, p)
+	checkAlarmOfDroppedTable(t, c, p)
+	p.press("Query")
 	p.run("DELETE FROM plant.meters; DROP DATABASE plant")
 	p.expect(".result", "cannot be counted")
 	p.run("DELETE FROM plant.meters WHERE line = 7")
@@ -55,9 +60,13 @@ func TestTrash(t *testing.T) {
 	p.run("/* old rows */ delete from plant.meters WHERE ts < NOW - 30m AND line = 1;")
 	p.expect(".result", "matches 2 rows")
 	p.capture("delete-count")
+	p.MustElement("textarea").MustInput(" ")
+	p.expect(".result", "was changed, and was not run")
 	expectRows("4")
+	p.press("Run")
 	p.press("Run it")
 	p.expect(".result", "affected_rows")
+	p.expectFocus(".card:has(.result)")
 	expectRows("2")
 
 	switchTo("writer", "a long password", "Query")
@@ -84,6 +93,46 @@ func TestTrash(t *testing.T) {
 	for _, statement := range []string{"DESCRIBE plant.`" + markup + "`", "DESCRIBE plant.pumps", "SHOW old.TABLES"} {
 		programs.Query(t, c.Client, statement)
 	}
-	p.MustElement("[type=search]").MustInput("secret")
+	p.MustElement("[type=search]").MustInput("SECRET")
 	p.expect("main", "None.", "secret.recipe")
+}
+
+// checkEditor checks that the query page keeps a draft unless it has a password, and that its schema follows the statements.
+func checkEditor(t *testing.T, p tab) {
+	for draft, want := range map[string]string{"SELECT bypass_valve": "SELECT bypass_valve", "CREATE USER u PASS 'unfinish": ""} {
+		p.MustElement("textarea").MustSelectAllText().MustInput(draft)
+		p.reload()
+		if got := p.MustElement("textarea").MustProperty("value").Str(); got != want {
+			t.Errorf("after a reload, the draft %q is %q", draft, got)
+		}
+	}
+
+	p.press("plant")
+	p.press("meters")
+	p.expect(".schema", "volts")
+	p.run("CREATE TABLE plant.boiler (ts TIMESTAMP, heat INT)")
+	p.expect(".schema", "boiler", "volts")
+	p.captureSizes("schema")
+}
+
+// checkAlarmOfDroppedTable drops the only rule after its table. Its history must stay.
+func checkAlarmOfDroppedTable(t *testing.T, c *programs.Cluster, p tab) {
+	p.press("Alarms")
+	p.expect(".alarm-events", "There has been no event")
+	programs.Query(t, c.Client, "INSERT INTO plant.boiler VALUES (NOW, 99)")
+	programs.Query(t, c.Client, "CREATE ALARM too_hot ON plant.boiler WHEN heat > 90")
+	programs.AwaitCell(t, c.Client, "SELECT COUNT(*) AS n FROM alarm_log.history", "n", "1")
+	programs.Query(t, c.Client, "DROP TABLE plant.boiler")
+
+	p.reload()
+	p.press("Drop: too_hot")
+	p.captureSizes("alarm-drop")
+	p.press("Drop it")
+	p.expect("dialog", "too_hot is dropped")
+	p.press("Close")
+	p.reload()
+	p.expect(".alarm-rules", "No alarm is defined")
+	p.MustElement(".alarm-events select").MustSelect("too_hot")
+	p.expect(".alarm-events tbody", "too_hot", "raised")
+	p.captureSizes("alarm-history")
 }

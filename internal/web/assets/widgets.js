@@ -6,13 +6,14 @@ import * as format from './format.js';
 
 const symbols = { good: '✓', warn: '!', bad: '✕', info: 'i' };
 const maxShownAlarms = 20;
+const maxShownStarts = 4;
 
 export const icon = (tone) => html(`span.icon.${tone}`, { 'aria-hidden': 'true' }, symbols[tone]);
 export const badge = (tone, text) => html(`span.badge.${tone}`, null, icon(tone), text);
 export const alarmBadge = (level) => badge({ critical: 'bad', warning: 'warn' }[level] ?? 'info', level);
 export const note = (...text) => html('p.muted', null, text);
 export const notice = (tone, ...text) => html(`div.notice.${tone}`, null, icon(tone), html('div', null, text.map(withLinks)));
-export const card = (title, ...content) => html('section.card', null, html('h2', null, title), content);
+export const card = (title, ...content) => html('section.card', { tabindex: -1 }, html('h2', null, title), content);
 export const progress = (label, value, max) => html('progress', { 'aria-label': label, value, max: max || 1 });
 
 const hasManual = Boolean(document.getElementById('help')); // the arbitrator has none
@@ -45,14 +46,16 @@ export function table(headings, rows, empty) {
     html('tbody', null, rows.map((row) => html('tr', null, row.map(cell))))));
 }
 
-/** Returns a card of alarms with their remedies. It merges alarms that differ only in their object. */
+/** Returns a card of alarms with their remedies. It merges alarms that differ only in their object and start. */
 export function alarmCard(alarms) {
   const groups = [...Map.groupBy(alarms, (a) => [a.code, a.description, a.action].join('\n')).values()];
   const item = (group) => {
-    const [{ code, level, description, action, since }] = group;
+    const [{ code, level, description, action }] = group;
+    const starts = [...Map.groupBy(group, ({ since }) => (since ? `, since ${format.time(since)}` : ''))]
+      .map(([since, members]) => format.list(members.map((a) => a.title ?? a.object)) + since);
     return html('article.alarm', null,
-      html('h3', null, alarmBadge(level), code,
-        html('span.muted', null, format.list(group.map((a) => a.title ?? a.object)), since && `, since ${format.time(since)}`)),
+      html('h3', null, alarmBadge(level), code, html('span.muted', null, starts.slice(0, maxShownStarts).join('; '),
+        starts.length > maxShownStarts && '; and more, which SHOW ALARMS lists')),
       html('p', null, description),
       html('p.remedy', null, html('b', null, 'What to do: '), withLinks(action)),
       hasManual ? html('p', null, alarmLink(code, `Help for ${code}`)) : note(`On a data host, tnode help ${code} explains this alarm.`));

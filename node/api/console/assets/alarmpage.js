@@ -1,7 +1,7 @@
 // This module is the page of the alarms on values: all that are active, the rules, and the history.
 
 import { activeAlarms, activeTable, historyDatabase, ruleNotices } from './alarms.js';
-import { execute, query, quoteString } from './api.js';
+import { execute, query, quoteName, quoteString } from './api.js';
 import { html, poll, refreshing, update } from './dom.js';
 import * as format from './format.js';
 import { parseView, viewHash } from './trends/view.js';
@@ -18,22 +18,46 @@ export function alarmsPage(root, signal) {
   const sections = { active: card('Active alarms', active), rules: card('Rules', rules), events: card('History', html('div', null, chosen), events) };
   for (const [name, section] of Object.entries(sections)) section.classList.add(`alarm-${name}`);
   root.append(...Object.values(sections));
+  const actions = { change: (rule) => openChangeDialog(rule, signal, refresh), drop: (rule) => openDropDialog(rule, signal, refresh) };
   poll(signal, () => pauseMs, refresh);
 
   async function refresh() {
     try {
       const [listed, raised] = await refreshing(active, Promise.all([query('SHOW ALARM RULES'), activeAlarms()]));
       update(active, ruleNotices(listed), raised.length > 0 ? activeTable(raised) : note('None is active.'));
-      update(rules, ruleTable(listed, raised, (rule) => openChangeDialog(rule, signal, refresh)));
-      update(chosen, html('option', { value: '' }, 'All alarms'), listed.map(({ alarm }) => html('option', { value: alarm }, alarm)));
-      update(events, listed.length > 0 ? await eventTable(chosen.value) : note('No alarm is defined.'));
+      update(rules, ruleTable(listed, raised, actions));
+      await showHistory(listed);
     } catch (error) {
       update(active, notice('bad', 'Cannot list the alarms on values: ', error.message));
     }
   }
+
+  /** The history also has the alarms that were dropped. */
+  async function showHistory(listed) {
+    const choice = chosen.value;
+    let recorded = [];
+    let content;
+    try {
+      recorded = await query(`SELECT DISTINCT TAGS alarm FROM ${historyDatabase}.history`);
+      content = await eventTable(choice);
+    } catch (error) {
+      content = historyFailure(error);
+    }
+    if (choice !== chosen.value) return; // another refresh is loading the new choice
+
+    const names = new Set([...listed, ...recorded, { alarm: choice }].map(({ alarm }) => alarm).filter(Boolean));
+    update(chosen, html('option', { value: '' }, 'All alarms'), [...names].sort().map((name) => html('option', { value: name }, name)));
+    chosen.value = choice;
+    update(events, content);
+  }
 }
 
-function ruleTable(rules, active, change) {
+function historyFailure(error) {
+  if (error.noDatabase || error.noTable) return note('There has been no event.'); // the first alarm creates it
+  return error.denied ? note(`The history needs READ on ${historyDatabase}.`) : notice('warn', 'Cannot read the history: ', error.message);
+}
+
+function ruleTable(rules, active, { change, drop }) {
   const raised = Map.groupBy(active, ({ alarm }) => alarm);
   return table(['Alarm', 'Status', 'Active', 'Rule'], rules.map((rule) => [
     rule.alarm,
@@ -41,18 +65,14 @@ function ruleTable(rules, active, change) {
     format.number(raised.get(rule.alarm)?.length ?? 0),
     html('div.rule', null, html('code', null, rule.sql),
       // The statement is an attribute, so that update replaces the handler when the rule changes.
-      html('button', { 'aria-label': `Change: ${rule.alarm}`, 'data-sql': rule.sql, onclick: () => change(rule) }, 'Change')),
+      html('button', { 'aria-label': `Change: ${rule.alarm}`, 'data-sql': rule.sql, onclick: () => change(rule) }, 'Change'),
+      html('button', { 'aria-label': `Drop: ${rule.alarm}`, 'data-sql': rule.sql, onclick: () => drop(rule) }, 'Drop')),
   ]), 'No alarm is defined. To set one, open a chart in Trends and choose Limit.');
 }
 
 async function eventTable(alarm) {
-  let events;
-  try {
-    events = await query(`SELECT ts, alarm, series, state, reading, trend FROM ${historyDatabase}.history
-      ${alarm && `WHERE alarm = ${quoteString(alarm)}`} ORDER BY ts DESC LIMIT ${maxEvents}`);
-  } catch (error) {
-    return error.denied ? note(`The history needs READ on ${historyDatabase}.`) : notice('warn', 'Cannot read the history: ', error.message);
-  }
+  const events = await query(`SELECT ts, alarm, series, state, reading, trend FROM ${historyDatabase}.history
+    ${alarm && `WHERE alarm = ${quoteString(alarm)}`} ORDER BY ts DESC LIMIT ${maxEvents}`);
   return [
     table(['Time', 'Alarm', 'Series', 'Event', 'Values'], events.map((event) => [
       format.time(event.ts),
@@ -65,6 +85,33 @@ async function eventTable(alarm) {
   ];
 }
 
+/** Opens the dialog that drops a rule. It calls onChange afterwards. */
+function openDropDialog(rule, signal, onChange) {
+  const outcome = html('div', { role: 'alert' });
+  const dropButton = html('button.primary', { onclick: drop }, 'Drop it');
+  const dialog = html('dialog', { 'aria-label': 'Drop an alarm', onclose: () => dialog.remove() }, html('div.stack', null,
+    html('h2', null, `Drop ${rule.alarm}?`), html('code', null, rule.sql),
+    note('It then watches no series, and its active alarms end. Its history stays.'), outcome,
+    html('div.row', null, html('button', { onclick: () => dialog.close() }, 'Close'), dropButton)));
+
+  async function drop() {
+    dropButton.disabled = true;
+    try {
+      await execute(`DROP ALARM IF EXISTS ${quoteName(rule.alarm)}`);
+      update(outcome, notice('good', `${rule.alarm} is dropped.`));
+      dropButton.hidden = true;
+      onChange();
+    } catch (error) {
+      update(outcome, notice('bad', error.message, error.unanswered && ' The statement may have taken effect.'));
+      dropButton.disabled = false;
+    }
+  }
+
+  signal.addEventListener('abort', () => dialog.close());
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
 // These parts of a statement are a text, a name in backquotes, or a comparison with a number or a FOR, which are captured.
 const ruleParts = /'(?:[^'\\]|\\.)*'|((?:UNTIL )?(?:`[^`]*`|\w+) (?:[<>]=?|=|<>|!=) |FOR )(-?\d[\d.]*(?:e[+-]?\d+)?[a-z]?)|`[^`]*`/g;
 
@@ -74,7 +121,7 @@ function openChangeDialog(rule, signal, onChange) {
   const statement = html('textarea', { rows: 4, 'aria-label': 'Statement', spellcheck: 'false', autocapitalize: 'off', oninput: showFields },
     rule.sql.replace('CREATE ', 'CREATE OR REPLACE '));
   const outcome = html('div.stack', { role: 'alert' });
-  const form = html('form.stack.limit', { onsubmit: replace },
+  const form = html('form.stack.limit', { onsubmit: replace, oninput: () => update(outcome) },
     html('h2', null, `Change ${rule.alarm}`),
     note('The new rule applies from now on. An active alarm stays active until the new rule clears it.'),
     fields, statement, outcome,

@@ -7,6 +7,7 @@ const maxResponseBytes = 16e6;
 const defaultTimeoutMs = 15000;
 const codeAuthFailure = 0x0357;
 const codesNoMaster = [0x000b, 0x0020];
+const codeNoDatabase = 0x0388;
 const codeNoTable = 0x2603;
 const codeDenied = 0x2644;
 
@@ -20,6 +21,7 @@ export class RequestError extends Error {
     super(message);
     this.status = status;
     this.unanswered = status === 0;
+    this.noDatabase = code === codeNoDatabase;
     this.noTable = code === codeNoTable;
     this.unavailable = status === 0 || status >= 500 || codesNoMaster.includes(code);
     this.denied = code === codeDenied;

@@ -1,8 +1,8 @@
 // This module holds the dialogs of the operations page. The cluster performs each operation and
 // checks it again, so closing a dialog cancels nothing.
 //
-// A target is a machine or a site: {name, parameter, sql}. parameter selects it in /api/v1/safe, and
-// sql selects it in an ALTER statement.
+// A target is a machine or a site: {name, parameter, sql, isOffline}. parameter selects it in /api/v1/safe, and
+// sql selects it in an ALTER statement. isOffline() reports its current state.
 
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
@@ -39,8 +39,10 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
       actionButton.disabled = !passed;
       update(body, content);
     };
+    const expire = () => show({ content: note('Waiting for a current answer…') });
+    document.addEventListener('visibilitychange', expire, { signal }); // a hidden tab does not poll
     poll(signal, () => pollIntervalMs, async () => {
-      const expiry = setTimeout(show, staleAfterMs, { content: note('Waiting for a current answer…') });
+      const expiry = setTimeout(expire, staleAfterMs);
       show(await load().catch((error) => ({ content: notice('bad', 'The check failed: ', error.message) })));
       clearTimeout(expiry);
     });
@@ -74,6 +76,9 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
 const fetchSafety = (target) => api.get(`safe?${target.parameter}`);
 
 function verdictNotice(target, { safe, stall_ms: stallMs, reasons, blocks = [] }) {
+  if (safe && target.isOffline()) {
+    return notice('info', html('b', null, `${target.name} is offline.`), html('p', null, 'All databases are writable without it.'));
+  }
   if (safe) {
     return notice('good', html('b', null, `Yes, ${target.name} may be switched off.`),
       html('p', null, `All databases stay writable. Writes wait up to ${format.duration(stallMs)} if it loses power.`));

@@ -4,10 +4,9 @@ import * as api from './api.js';
 import { Chart } from './chart.js';
 import { html, poll, svg, update } from './dom.js';
 import * as format from './format.js';
+import { hourMs, parsePeriod, periodHash, spans } from './period.js';
 import { alarmBadge, alarmLink, card, note, notice, numeric, table } from './widgets.js';
 
-const hourMs = 3600e3;
-const spans = [['1 hour', hourMs], ['24 hours', 24 * hourMs], ['7 days', 7 * 24 * hourMs], ['30 days', 30 * 24 * hourMs]];
 const [, keptMs] = spans.at(-1);
 const minPauseMs = 10000;
 const maxShownAlarms = 50;
@@ -33,13 +32,14 @@ export function historyPage(root, signal) {
   const message = html('div');
   const alarms = html('div.stack.past-alarms');
   const timelines = html('div');
-  const view = { spanMs: hourMs, endMs: undefined, statistic: 'max' }; // without an end, it follows the present
+  const view = parsePeriod(location.hash);
   let history; // the last response
   let polling = new AbortController();
 
   /** Changes the view, and loads it. */
   function change(changes) {
     Object.assign(view, changes);
+    window.history.replaceState(null, '', periodHash(view));
     polling.abort();
     polling = new AbortController();
     const cancelled = AbortSignal.any([signal, polling.signal]);
@@ -123,12 +123,12 @@ function failoverTable(failovers) {
     format.time(f.at),
     f.from ? `${f.from} → ${f.to}` : f.to,
     [html('b', null, f.cause), note(f.info)],
-    format.duration(f.detection_ms),
+    f.last_contact ? format.duration(f.detection_ms) : 'unknown',
     format.duration(f.vote_ms),
-    f.first_write_ms > 0 ? format.duration(f.first_write_ms) : 'not recorded',
-    timeline(f),
+    f.first_write_ms > 0 ? format.duration(f.first_write_ms) : (f.last_contact ? 'not recorded' : 'unknown'),
+    f.last_contact && timeline(f),
   ]);
-  const headings = ['Time', 'Master', 'Cause', numeric('Detection'), numeric('Vote'), numeric('First write after'), 'Detection, vote, write'];
+  const headings = ['Took over at', 'Master', 'Cause', numeric('Detection'), numeric('Vote'), numeric('First write after'), 'Detection, vote, write'];
   return table(headings, rows, 'None is recorded.');
 }
 

@@ -8,6 +8,7 @@ import { watchAlarmCount } from './alarms.js';
 import * as api from './api.js';
 import { dataPage } from './data.js';
 import { connectThemeButton, html, poll, update } from './dom.js';
+import { keepFocus } from './focus.js';
 import * as format from './format.js';
 import { historyPage } from './history.js';
 import { operationsPage } from './operations.js';
@@ -156,6 +157,7 @@ byId('login').onsubmit = async (event) => {
     form.password.value = '';
     update(byId('banner'));
     navigate();
+    document.querySelector('nav [aria-current=page]').focus();
   } catch (error) {
     update(byId('banner'), notice('bad', 'Cannot log in: ', error.message));
   }
@@ -201,4 +203,5 @@ addEventListener('storage', ({ key }) => {
 addEventListener('hashchange', navigate);
 byId('zone').textContent = format.zoneNote;
 connectThemeButton(byId('theme'));
+keepFocus();
 navigate();

@@ -11,52 +11,64 @@ const maxShownTasks = 20;
 
 export function operationsPage(root, signal) {
   let recovery = null; // the replication mode while replicas catch up; shown with the next status
+  let latest;
+  // A button keeps its first handler, so its dialog must look up the current state.
+  const page = { signal, status: () => latest };
   return (status) => {
+    latest = status;
     if (status.mode === 'sync-recover') api.get('replication_mode/status').then((mode) => { recovery = mode; }, () => { recovery = null; });
     else recovery = null;
     update(root,
-      machineCard(status, signal),
-      hasSites(status) && siteCard(status.sites, signal),
+      !status.may_operate && note('Only root and administrators can drain a machine or switch over.'),
+      machineCard(status, page),
+      hasSites(status) && siteCard(status.sites, page),
       taskCard(status, recovery),
       pipeCard(status.pipes ?? []),
       status.incoming && sourceCard(status));
   };
 }
 
-const button = (label, name, onclick) => html('button', { 'aria-label': `${label} ${name}`, onclick }, label);
+const button = (label, name, onclick, disabled) => html('button', { 'aria-label': `${label} ${name}`, onclick, disabled }, label);
 
-function maintenanceButtons(target, drained, signal) {
+function maintenanceButtons(target, drained, { signal, status }) {
+  const [label, openDialog] = drained ? ['Undrain…', undrainDialog] : ['Drain…', drainDialog];
   return [
     button('Can I reboot?', target.name, () => checkDialog(target, signal)),
-    drained ? button('Undrain…', target.name, () => undrainDialog(target, signal)) : button('Drain…', target.name, () => drainDialog(target, signal)),
+    button(label, target.name, () => openDialog(target, signal), !status().may_operate),
   ];
 }
 
-function machineCard({ machines, sites = [] }, signal) {
+function machineCard({ machines, sites = [] }, page) {
   const rows = machines.map((m) => {
-    const target = { name: m.name, address: m.end_point, parameter: `host=${m.dnode ?? 'arbitrator'}`, sql: m.dnode ? `DNODE ${m.dnode}` : 'ARBITRATOR' };
+    const target = {
+      name: m.name, address: m.end_point, parameter: `host=${m.dnode ?? 'arbitrator'}`, sql: m.dnode ? `DNODE ${m.dnode}` : 'ARBITRATOR',
+      isOffline: () => page.status().machines.some(({ name, state }) => name === m.name && state === 'offline'),
+    };
     const drainedSite = sites.find((s) => s.drained_since && s.dnodes.includes(m.dnode));
     return [
       [html('b', null, m.name), note(m.end_point)],
       [badge(...machineState(m)), m.reason && note(m.reason)],
       m.dnode ? `${m.leads} of ${format.count(m.groups, 'vgroup')}` : 'votes only',
       m.version ?? '–',
-      drainedSite ? note(`Drained with site ${drainedSite.name}`) : html('div.row', null, maintenanceButtons(target, m.drained_since, signal)),
+      drainedSite ? note(`Drained with site ${drainedSite.name}`) : html('div.row', null, maintenanceButtons(target, m.drained_since, page)),
     ];
   });
   return card('Machines', table(['Machine', 'State', 'Leads', 'Version', 'Actions'], rows));
 }
 
-function siteCard(sites, signal) {
+function siteCard(sites, page) {
   const rows = sites.map((s) => {
-    const target = { name: `site ${s.name}`, parameter: `site=${encodeURIComponent(s.name)}`, sql: `SITE ${api.quoteString(s.name)}` };
+    const target = {
+      name: `site ${s.name}`, parameter: `site=${encodeURIComponent(s.name)}`, sql: `SITE ${api.quoteString(s.name)}`,
+      isOffline: () => page.status().sites?.some(({ name, offline }) => name === s.name && offline),
+    };
     return [
       [html('b', null, s.name), s.primary && ' (primary)'],
       badge(...siteState(s)),
       format.list(s.dnodes.map((dnode) => `dnode ${dnode}`)),
       format.count(s.masters, 'group'),
-      html('div.row', null, maintenanceButtons(target, s.drained_since, signal),
-        !s.primary && button('Switch over…', `to ${target.name}`, () => switchoverDialog(s.name, signal))),
+      html('div.row', null, maintenanceButtons(target, s.drained_since, page),
+        !s.primary && button('Switch over…', `to ${target.name}`, () => switchoverDialog(s.name, page.signal), !page.status().may_operate)),
     ];
   });
   return card('Sites', table(['Site', 'State', 'Hosts', 'Leads', 'Actions'], rows));
@@ -100,7 +112,8 @@ export function pipeCard(pipes) {
 
 const sourceLevels = { silent: 'bad', refused: 'bad', late: 'warn', connected: 'good', critical: 'bad', warning: 'warn', ok: 'good' };
 
-function sourceCard({ incoming, at }) {
+/** Returns the card of the incoming pipes. */
+export function sourceCard({ incoming, at }) {
   const rows = incoming.map((s) => [
     s.database,
     s.pipe || '–',

@@ -4,12 +4,13 @@ import { valueAlarmCard } from './alarms.js';
 import { diagram } from './diagram.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
-import { pipeCard } from './operations.js';
+import { pipeCard, sourceCard } from './operations.js';
 import { databaseName, machineState, modeTone, present } from './labels.js';
 import { senderCard } from './senders.js';
 import { alarmCard, answer, badge, card, note, notice, numeric, table } from './widgets.js';
 
 const maxShownDatabases = 8;
+const maxShownSources = 8;
 
 export function overviewPage(root, signal) {
   const answers = html('div.quarters', { 'aria-live': 'polite' });
@@ -37,7 +38,8 @@ export function overviewPage(root, signal) {
       status.service === 'none' && otherConsoles(status));
     update(details, alarmCard(status.alarms), databaseCard(status.databases));
     update(failover, failoverCard(status.failovers[0]));
-    update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)));
+    update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)),
+      health.arriving.cause?.startsWith('source_') && troubledSources(status));
     update(footer, status.pipes && pipeCard(status.pipes), status.checklist && checklistCard(status.checklist),
       note(`Cluster ${status.name ? `${status.name} (${status.cluster})` : status.cluster}, version ${status.version}`));
   };
@@ -72,9 +74,20 @@ function checklistCard(steps) {
   return card('Checklist for production', table(['State', 'Step'], rows));
 }
 
+function troubledSources({ incoming = [], at }) {
+  const troubled = incoming.filter((source) => source.state !== 'connected');
+  const element = sourceCard({ incoming: troubled.slice(0, maxShownSources), at });
+  if (troubled.length > maxShownSources) element.append(html('a', { href: '#operations' }, 'All pipes'));
+  return troubled.length > 0 && element;
+}
+
 function failoverCard(last) {
   return card('Last change of master', last
-    ? html('p', null, `${format.time(last.at)}: ${last.info}; ${last.to} took over after ${format.duration(last.ms)}. `,
-      html('a', { href: '#history' }, 'Timeline'))
+    ? html('p', null, describeFailover(last), ' ', html('a', { href: '#history' }, 'Timeline'))
     : note('None is recorded.'));
+}
+
+function describeFailover({ last_contact: lastContact, at, info, to, ms }) {
+  if (!lastContact) return `Master since ${format.time(at)}: ${info}. The length of the outage is unknown.`;
+  return `${format.time(lastContact)}: ${info}; ${to} took over after ${format.duration(ms)}.`;
 }

@@ -4,6 +4,7 @@
 import * as api from './api.js';
 import { confirmation } from './confirm.js';
 import { html, poll, update } from './dom.js';
+import { mayContainPassword } from './draft.js';
 import * as format from './format.js';
 import { resultView } from './result.js';
 import { schemaCard } from './schema.js';
@@ -19,6 +20,15 @@ export function queryPage(root, signal) {
   const output = html('div.stack.result', null, note('Run a statement, or choose a table in the schema.'));
   let lifetime = new AbortController(); // of the latest statement and its result
   const cancelButton = html('button', { hidden: true, onclick: () => lifetime.abort() }, 'Cancel');
+  const schema = schemaCard(suggest);
+  let isAsking = false; // output has the question about the editor's statement
+
+  function withdrawQuestion(text) {
+    if (!isAsking) return;
+    isAsking = false;
+    lifetime.abort();
+    output.replaceChildren(note(text));
+  }
 
   function submit() {
     const statement = editor.value.trim();
@@ -28,10 +38,8 @@ export function queryPage(root, signal) {
     } else if (mayDeleteData(statement)) {
       lifetime.abort();
       lifetime = new AbortController();
-      const refuse = () => {
-        lifetime.abort();
-        output.replaceChildren(note('The statement was not run.'));
-      };
+      isAsking = true;
+      const refuse = () => withdrawQuestion('The statement was not run.');
       output.replaceChildren(...confirmation(statement, lifetime.signal, () => run(statement), refuse));
     } else {
       run(statement);
@@ -39,6 +47,7 @@ export function queryPage(root, signal) {
   }
 
   async function run(statement, trendsHash) {
+    isAsking = false;
     lifetime.abort();
     lifetime = new AbortController();
     cancelButton.hidden = false;
@@ -52,6 +61,7 @@ export function queryPage(root, signal) {
         error.unanswered && ' If the statement makes a change, check whether it took effect.'));
     }
     cancelButton.hidden = true;
+    if (!signal.aborted && !/^(select|show|describe)\b/i.test(statement)) schema.refresh(); // an INSERT can create a table too
   }
 
   function suggest(statement, trendsHash) {
@@ -62,11 +72,14 @@ export function queryPage(root, signal) {
 
   signal.addEventListener('abort', () => lifetime.abort());
   editor.value = sessionStorage.statement ?? '';
-  editor.oninput = () => sessionStorage.setItem('statement', /pass/i.test(editor.value) ? '' : editor.value); // never store a password
+  editor.oninput = () => {
+    withdrawQuestion('The statement was changed, and was not run. Choose Run again.');
+    sessionStorage.setItem('statement', mayContainPassword(editor.value) ? '' : editor.value);
+  };
   editor.onkeydown = (event) => {
     if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) submit();
   };
-  root.append(html('div.workbench', null, schemaCard(suggest), html('div.stack', null,
+  root.append(html('div.workbench', null, schema.element, html('div.stack', null,
     card('SQL', editor, html('div.row', null,
       html('button.primary', { onclick: submit }, 'Run'), cancelButton, note(`Ctrl+Enter runs one statement, with your rights, in the time zone ${format.zone}.`))),
     card('Result', output),

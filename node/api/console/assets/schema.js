@@ -1,5 +1,5 @@
 // This module is the schema browser: a tree of databases, tables and columns. A branch is loaded
-// each time it is opened. Child tables are not listed, because there may be millions.
+// each time it is opened or refreshed. Child tables are not listed, because there may be millions.
 
 import { query, quoteName, quoteString } from './api.js';
 import { html } from './dom.js';
@@ -11,28 +11,37 @@ const maxSampledColumns = 100; // with a field for each sensor, * would read tho
 
 const byName = (a, b) => a.name.localeCompare(b.name);
 
-/** Returns the browser. suggest receives a statement that reads the table that the user has chosen, and the link to its trends. */
+/**
+ * Returns the browser as {element, refresh}. refresh reloads the open branches. suggest receives a statement that reads
+ * the table that the user has chosen, and the link to its trends.
+ */
 export function schemaCard(suggest) {
   const root = branch('Databases', async () => {
     const databases = await query('SHOW DATABASES');
     return databases.sort(byName).map(({ name }) => branch(name, () => tables(name, suggest)));
   });
   root.open = true;
-  return card('Schema', html('div.schema', null, root));
+  return { element: card('Schema', html('div.schema', null, root)), refresh: root.ontoggle };
 }
 
 function branch(label, load) {
   const content = html('div', null, note('Loading…'));
-  async function ontoggle(event) {
-    if (!event.target.open) return;
-    try {
-      const children = await load();
-      content.replaceChildren(...(children.length > 0 ? children : [note('Empty')]));
-    } catch (error) {
-      content.replaceChildren(notice('bad', error.message));
-    }
+  const element = html('details', { ontoggle: refresh }, html('summary', null, label), content);
+  const labelOf = (child) => child.querySelector('summary')?.textContent;
+  let loads = 0;
+
+  async function refresh() {
+    if (!element.open) return;
+    const current = ++loads;
+    const children = await load().catch((error) => [notice('bad', error.message)]);
+    if (current !== loads) return;
+
+    // An open branch stays, so that the tree does not fold up.
+    const open = new Map([...content.children].filter((child) => child.open).map((child) => [labelOf(child), child]));
+    content.replaceChildren(...(children.length > 0 ? children.map((child) => open.get(labelOf(child)) ?? child) : [note('Empty')]));
+    for (const child of content.children) child.ontoggle?.();
   }
-  return html('details', { ontoggle }, html('summary', null, label), content);
+  return element;
 }
 
 async function tables(database, suggest) {
@@ -46,6 +55,8 @@ async function tables(database, suggest) {
   return found.length > maxShownTables ? [...branches, note('SHOW STABLES and SHOW TABLES list the rest.')] : branches;
 }
 
+const columnLine = (c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()));
+
 async function columns(database, name, suggest) {
   const table = `${quoteName(database)}.${quoteName(name)}`;
   const described = await query(`DESCRIBE ${table}`);
@@ -54,7 +65,7 @@ async function columns(database, name, suggest) {
   const items = sampled.length === described.length ? '*' : sampled.map((c) => quoteName(c.field)).join(', ');
   const statement = `SELECT ${items}${isSuperTable ? ', tbname' : ''} FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
   return [
-    ...described.map((c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()))),
+    ...described.map(columnLine),
     html('button', { onclick: () => suggest(statement, viewHash({ database, table: name })) }, 'Show newest rows'),
   ];
 }

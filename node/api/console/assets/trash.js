@@ -41,7 +41,8 @@ export function trashPage(root, signal) {
   function show() {
     if (!trash) return;
     const undo = (item) => undoDialog(item, signal, load);
-    const select = (list) => list.filter((item) => item.title.includes(filter.value.trim())).sort((a, b) => b.id - a.id);
+    const search = filter.value.trim().toLowerCase();
+    const select = (list) => list.filter((item) => item.title.toLowerCase().includes(search)).sort((a, b) => b.id - a.id);
     update(content,
       deleteCard(select(trash.deletes.items), trash.deletes, undo),
       dropCard(select(trash.drops.items), trash.drops, undo));

@@ -1,0 +1,41 @@
+// This module keeps the keyboard's place. A browser moves the focus to the body when the focused control is removed,
+// hidden or disabled, and a screen reader then starts again at the top.
+
+/** @param {HTMLElement} element */
+const isUsable = (element) => element.isConnected && !element.matches(':disabled') && element.checkVisibility();
+
+/**
+ * Returns element and the containers around it that can take the focus, the innermost first.
+ *
+ * @param {HTMLElement} element
+ * @returns {HTMLElement[]}
+ */
+function trailOf(element) {
+  const container = /** @type {HTMLElement | null | undefined} */ (element.parentElement?.closest('[tabindex]'));
+  return container ? [element, ...trailOf(container)] : [element];
+}
+
+/**
+ * From now on, a lost focus moves to the nearest container that has a tabindex. It never moves to a neighbouring
+ * button, which a second Enter would press. After a dialog, it moves to the opener, or else to a container of that.
+ */
+export function keepFocus() {
+  /** @type {HTMLElement[]} */
+  let inPage = [];
+  /** @type {HTMLElement[]} */
+  let trail = [];
+
+  document.addEventListener('focusin', ({ target }) => {
+    if (!(target instanceof HTMLElement)) return;
+    const dialog = target.closest('dialog');
+    if (dialog) dialog.tabIndex = -1;
+    else inPage = trailOf(target);
+    trail = dialog ? [...trailOf(target), ...inPage] : inPage;
+  });
+
+  new MutationObserver(() => {
+    const [last] = trail;
+    const isLost = last && [last, document.body].some((element) => element === document.activeElement) && !isUsable(last);
+    if (isLost) trail.find(isUsable)?.focus({ preventScroll: true });
+  }).observe(document.body, { subtree: true, childList: true, attributeFilter: ['disabled', 'hidden', 'open'] });
+}
