@@ -40,10 +40,11 @@ func TestQueryPage(t *testing.T) {
 	p.expect(".result", "amount")
 	download := p.Browser().MustWaitDownload()
 	p.press("Download CSV")
-	want := strings.Join([]string{`"amount","s"`, `9007199254740993,"` + markup + `"`, `-1,"'=1,""2"""`, `,""`, ""}, "\r\n")
+	want := "\ufeff" + strings.Join([]string{`"amount","s"`, `9007199254740993,"` + markup + `"`, `-1,"'=1,""2"""`, `,""`, ""}, "\r\n")
 	if got := string(download()); got != want {
 		t.Errorf("the CSV file is %q, want %q", got, want)
 	}
+	p.expect(".result", "1 text has an apostrophe in front")
 
 	p.run("SELECT ts, volts, tbname FROM plant.meters ORDER BY ts DESC")
 	p.expect(".result", "60 rows")

@@ -52,6 +52,9 @@ func TestTrash(t *testing.T) {
 	switchTo("root", "taosdata", "Query")
 	checkEditor(t, p)
 	checkAlarmOfDroppedTable(t, c, p)
+	p.follow("db", "plant", "table", "meters", "field", "volts")
+	p.press("Remove: volts")
+	p.expectFocus(":not(body)")
 	p.press("Query")
 	p.run("DELETE FROM plant.meters; DROP DATABASE plant")
 	p.expect(".result", "cannot be counted")
@@ -112,6 +115,10 @@ func checkEditor(t *testing.T, p tab) {
 	p.expect(".schema", "volts")
 	p.run("CREATE TABLE plant.boiler (ts TIMESTAMP, heat INT)")
 	p.expect(".schema", "boiler", "volts")
+	p.run("CREATE VIEW plant.peaks AS SELECT line, MAX(volts) AS peak FROM plant.meters GROUP BY line")
+	p.press("peaks view")
+	p.press("Show rows")
+	p.expect(".result", "peak", "2 rows")
 	p.captureSizes("schema")
 }
 

@@ -1,4 +1,4 @@
-// This module is the schema browser: a tree of databases, tables and columns. A branch is loaded
+// This module is the schema browser: a tree of databases, tables, views and columns. A branch is loaded
 // each time it is opened or refreshed. Child tables are not listed, because there may be millions.
 
 import { query, quoteName, quoteString } from './api.js';
@@ -50,12 +50,23 @@ async function tables(database, suggest) {
     ...await query(`SELECT stable_name AS name FROM information_schema.ins_stables ${where} ${limit}`),
     ...await query(`SELECT table_name AS name FROM information_schema.ins_tables ${where} AND stable_name IS NULL ${limit}`),
   ];
-  const branches = found.slice(0, maxShownTables).sort(byName).map(({ name }) =>
-    branch(name, () => columns(database, name, suggest)));
-  return found.length > maxShownTables ? [...branches, note('SHOW STABLES and SHOW TABLES list the rest.')] : branches;
+  const views = await query(`SELECT view_name AS name FROM information_schema.ins_views ${where} ${limit}`);
+  const shown = (list) => list.slice(0, maxShownTables).sort(byName);
+  return [
+    ...shown(found).map(({ name }) => branch(name, () => columns(database, name, suggest))),
+    ...shown(views).map(({ name }) => branch([name, html('span.muted', null, ' view')], () => viewColumns(database, name, suggest))),
+    Math.max(found.length, views.length) > maxShownTables && note('SHOW STABLES, SHOW TABLES and SHOW VIEWS list the rest.'),
+  ].filter(Boolean);
 }
 
 const columnLine = (c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()));
+
+/** A view need not have a timestamp, and Trends cannot chart it. */
+async function viewColumns(database, name, suggest) {
+  const view = `${quoteName(database)}.${quoteName(name)}`;
+  const described = await query(`DESCRIBE ${view}`);
+  return [...described.map(columnLine), html('button', { onclick: () => suggest(`SELECT * FROM ${view} LIMIT 100`) }, 'Show rows')];
+}
 
 async function columns(database, name, suggest) {
   const table = `${quoteName(database)}.${quoteName(name)}`;
