@@ -2,7 +2,7 @@
 
 import { html, update } from '../dom.js';
 import * as format from '../format.js';
-import { download } from '../result.js';
+import { download } from '../csv.js';
 import { note, notice } from '../widgets.js';
 import { loadAlarms, openLimitDialog } from './limits.js';
 import { loadLines } from './lines.js';
