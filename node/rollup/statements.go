@@ -242,6 +242,7 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 }
 
 // runShowSummaries lists the columns that hold a plain function of one field, for all rows of a super table.
+// One row of NULLs stands for all targets that the account may not read, so that a chart can name the missing grant.
 func (s *Service) runShowSummaries(ctx context.Context, c query.Call, q *sql.Show) (*query.Result, error) {
 	c.Release() // it runs statements
 	name := sql.TableName{Database: c.Session.DatabaseOf(q.Table), Name: q.Table.Name}
@@ -256,13 +257,26 @@ func (s *Service) runShowSummaries(ctx context.Context, c query.Call, q *sql.Sho
 			return nil, err
 		}
 		schema, err := s.fetchSchema(ctx, db, name.Name)
+		if err != nil || !schema.Super {
+			return list, err
+		}
+
+		hasHidden := false
 		for _, r := range db.Rollups {
-			mayRead := s.Access.UserOf(c.Session).MayRead(r.Target.Database, cmp.Or(r.Target.Name, name.Name), "")
-			if err == nil && schema.Super && mayRead && r.Source.Overlaps(name) && list.Rows < maxSummaries {
-				err = s.listSummaries(ctx, list, c.Session, r, db, name.Name, schema)
+			switch {
+			case !r.Source.Overlaps(name) || list.Rows >= maxSummaries:
+			case !s.Access.UserOf(c.Session).MayRead(r.Target.Database, cmp.Or(r.Target.Name, name.Name), ""):
+				hasHidden = true
+			default:
+				if err := s.listSummaries(ctx, list, c.Session, r, db, name.Name, schema); err != nil {
+					return nil, err
+				}
 			}
 		}
-		return list, err
+		if hasHidden {
+			list.AddRow()
+		}
+		return list, nil
 	})
 }
 

@@ -73,8 +73,9 @@ func TestAccountsSeeAndDropStreams(t *testing.T) {
 		accounts[user] = c.As(user, "something")
 	}
 	c.Exec("CREATE STREAM s OWNER joe INTO h.r" + perSecond)
-	for user, want := range map[string]int{"both": 1, "raw": 0} {
-		if got := programs.Query(t, accounts[user], "SHOW SUMMARIES FROM d.m").Data; len(got) != want {
+	for user, isHidden := range map[string]bool{"both": false, "raw": true} {
+		got := programs.Query(t, accounts[user], "SHOW SUMMARIES FROM d.m").Data
+		if len(got) != 1 || slices.ContainsFunc(got[0], func(cell any) bool { return (cell == nil) != isHidden }) {
 			t.Errorf("%s sees the summaries %v", user, got)
 		}
 	}
