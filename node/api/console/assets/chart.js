@@ -26,6 +26,7 @@ export class Chart {
   #plot;
   #labels;
   #marks = [];
+  #texts = []; // of each series
 
   /**
    * formatValue formats the axis and the legend. If fromZero is set, the axis starts at zero.
@@ -46,11 +47,13 @@ export class Chart {
   /**
    * Shows series, a list of {label, values} with one value for each time. Null is a gap, and undefined
    * is skipped. times ascend. marks are the times of failovers. Both are in Unix milliseconds.
+   * A series may have texts, a map from a time to what the legend shows for it.
    */
   show(times, series, marks = []) {
     const data = [times, ...series.map((s) => s.values)];
     const labels = series.map((s) => s.label).join('\n');
     this.#marks = marks;
+    this.#texts = series.map((s) => s.texts);
     if (labels === this.#labels) {
       this.#plot.setData(data);
       return;
@@ -64,9 +67,11 @@ export class Chart {
     const { formatValue, fromZero } = this.#options;
     const axis = { stroke: themeColour('--muted'), grid: { stroke: themeColour('--line'), width: 1 }, ticks: { show: false } };
     // Without a cursor, the legend shows the newest values.
-    const legend = (formatter) => (plot, value, column, index) => {
-      const shown = index == null ? plot.data[column]?.findLast((v) => v !== undefined) : value;
-      return shown == null ? '–' : formatter(shown);
+    const legend = (formatter) => (plot, _value, column, index) => {
+      const values = plot.data[column] ?? [];
+      const i = index ?? values.findLastIndex((v) => v !== undefined);
+      if (values[i] == null) return '–';
+      return this.#texts[column - 1]?.get(plot.data[0][i]) ?? formatter(values[i]);
     };
     return {
       width: this.element.clientWidth,

@@ -4,16 +4,15 @@ import { Chart } from './chart.js';
 import { download } from './csv.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
+import { asText, seriesOf } from './series.js';
 import uPlot from './uplot/uPlot.esm.js';
 import { note, notice, numeric, table } from './widgets.js';
 
 const maxShownCells = 10000;
 const maxShownSeries = 12;
 
-const asText = (value) => (typeof value === 'object' ? JSON.stringify(value) : String(value));
-
 const columnsOf = (result) => result.column_meta.map(([name, type], index) => ({
-  name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
+  name, index, type, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
 }));
 
 /** Returns the notice for data from a host without a master. The time has a date unless it is today's. */
@@ -59,22 +58,14 @@ function showTable(content, columns, rows) {
   if (shown.length < rows.length) content.append(note(`Only the first ${format.count(shown.length, 'row')} are shown. The CSV file has all.`));
 }
 
-/** Draws a series for each numeric column and each combination of the text columns, such as tbname. */
 function showChart(content, chart, columns, rows) {
-  const time = columns.find((c) => c.isTime).index;
-  const keys = columns.filter((c) => !c.isTime && !c.isNumber);
-  const groups = Map.groupBy(rows.filter((row) => row[time] !== null), (row) => keys.map((c) => asText(row[c.index])).join(' '));
-  const all = [...groups].flatMap(([key, group]) => columns.filter((c) => c.isNumber).map((column) => ({ key, group, column })));
-  const shown = all.slice(0, maxShownSeries);
-  const [times, ...values] = uPlot.join(shown.map(({ group, column }) => [
-    group.map((row) => Date.parse(row[time])),
-    group.map((row) => (row[column.index] === null ? null : Number(row[column.index]))),
-  ]));
+  const { series, total, hasDuplicates } = seriesOf(columns, rows, maxShownSeries);
+  const [times, ...values] = uPlot.join(series.map((s) => [s.times, s.values]));
   content.replaceChildren(chart.element, note('Select a series in the legend to hide it.',
-    shown.length < all.length && ` Only ${shown.length} of ${all.length} series are shown.`));
-  if (shown.some(({ group }) => new Set(group.map((row) => Date.parse(row[time]))).size < group.length)) {
+    series.length < total && ` Only ${series.length} of ${total} series are shown.`));
+  if (hasDuplicates) {
     content.prepend(notice('warn', 'Values are missing from this chart: of the rows of a series with the same timestamp in milliseconds, ',
       'only one is drawn. Select tbname as well, or aggregate with INTERVAL.'));
   }
-  chart.show(times, shown.map(({ key, column }, i) => ({ label: `${key} ${column.name}`, values: values[i] })));
+  chart.show(times, series.map(({ label, texts }, i) => ({ label, texts, values: values[i] })));
 }

@@ -1,0 +1,33 @@
+import assert from 'node:assert/strict';
+import test from 'node:test';
+
+import { seriesOf } from '../../../node/api/console/assets/series.js';
+
+/** Charts rows of a second, a number and the other columns, whose types are given by name. */
+function chart(types, rows) {
+  const columns = Object.entries({ ts: 'TIMESTAMP', v: 'BIGINT', ...types })
+    .map(([name, type], index) => ({ name, type, index, isTime: index === 0, isNumber: index === 1 }));
+  return seriesOf(columns, rows.map(([second, ...rest]) => [new Date(1000 * second).toISOString(), ...rest]), 12);
+}
+
+const labels = (types, rows) => chart(types, rows).series.map(({ label }) => label.trim());
+
+test('a state does not split a line', () => {
+  assert.deepEqual(labels({ on: 'BOOL' }, [[1, 5, true], [2, 6, false], [3, 7, true]]), ['v']);
+  assert.deepEqual(labels({ tbname: 'VARCHAR', mode: 'VARCHAR' }, [[1, 5, 'a', 'run'], [2, 6, 'a', 'idle'], [2, 7, 'b', 'run']]),
+    ['a v', 'b v']);
+});
+
+test('a column that names a device splits it', () => {
+  assert.deepEqual(labels({ spare: 'BOOL' }, [[1, 5, true], [1, 6, false]]), ['true v', 'false v']);
+  assert.deepEqual(labels({ site: 'VARCHAR' }, [[1, 5, 'north'], [2, 6, 'south']]), ['north v', 'south v']);
+});
+
+test('a large integer keeps its digits', () => {
+  assert.equal(chart({}, [[1, '9007199254740993']]).series[0].texts.get(1000), '9007199254740993');
+});
+
+test('rows with one time are reported', () => {
+  assert.equal(chart({}, [[1, 5], [1, 6]]).hasDuplicates, true);
+  assert.equal(chart({}, [[1, 5], [2, 6]]).hasDuplicates, false);
+});
