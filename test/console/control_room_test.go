@@ -1,6 +1,7 @@
 package console
 
 import (
+	"encoding/csv"
 	"fmt"
 	"math"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -35,6 +37,19 @@ func (p tab) csv(field string) string {
 	download := p.Browser().MustWaitDownload()
 	p.press("CSV: " + field)
 	return string(download())
+}
+
+// csvColumn returns a column of the CSV file of a chart.
+func (p tab) csvColumn(field, column string) (cells []string) {
+	p.t.Helper()
+	text, hasMark := strings.CutPrefix(p.csv(field), "\ufeff")
+	expect.Equal(p.t, hasMark, true, "the file has a byte order mark")
+	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+	must(p.t, err)
+	for _, row := range rows[1:] {
+		cells = append(cells, row[slices.Index(rows[0], column)])
+	}
+	return cells
 }
 
 // isFaint reports whether the first chart has colour at a fraction of its width, but none that is solid.
@@ -82,6 +97,7 @@ func testValuesOnChange(t *testing.T, c *programs.Cluster, p tab) {
 	p.followRange(start, 10*time.Hour, "table", "mixer", "field", "setpoint", "field", "running", "field", "mode")
 	p.expect(".states", "true 91%", "false 9%", "false 100%", "auto 67%", "fault 9%", "<b>service 100%")
 	p.expect(".u-legend", "73.25 (held 5 h)")
+	expect.Equal(t, p.csvColumn("mode", "latest"), []string{"auto", "fault", "manual", "<b>service"}, "the states, from the start of the range")
 	early, late, after := p.peak(0.03), p.peak(0.47), p.peak(0.97)
 	if early == 0 || math.Abs(early-late) > 0.01 || after < early+0.5 {
 		t.Errorf("the setpoint is not a step: its heights are %.2f, %.2f and %.2f", early, late, after)
@@ -98,6 +114,7 @@ func testValuesOnChange(t *testing.T, c *programs.Cluster, p tab) {
 	p.expect(".panel .muted", "plant.mixer", "plant.boiler · per hour")
 	p.captureBoth("signals", ".u-over")
 	p.press("Remove: running")
+	expect.Equal(t, p.MustEval(`() => document.activeElement.matches('.charts')`).Bool(), true, "the focus stays with the charts")
 	p.expectLines("n=3", "n=3", "n=4", "heat", "lit", "gas")
 
 	p.follow("db", "plant", "table", "mixer", "field", "setpoint", "last", "1h", "1.db", "plant", "1.table", "dropped", "1.field", "v")
@@ -132,16 +149,28 @@ func testSeveralChangesInAWindow(t *testing.T, c *programs.Cluster, p tab) {
 
 func testIncreasePerDay(t *testing.T, c *programs.Cluster, p tab) {
 	start := time.Now().Truncate(day).Add(-5 * day)
-	for hour, reading := range map[time.Duration]int{-50: 1000, 1: 1007, 25: 1027, 30: 2, 40: 12, 70: 512} { // with a reset
+	readings := map[time.Duration]int{
+		-12: 1000, 12: 1048, // a step across the start of the range
+		18: 0, 24: 1060, // a false 0
+		25: 5658, 26: 0, 27: 13, 28: 27, // a reset
+		76: 507, // a step across a whole day, and across the end of the range
+	}
+	for hour, reading := range readings {
 		writeLines(t, c, "plant", fmt.Sprintf("meter kwh=%di %d", reading, start.Add(hour*time.Hour).UnixMilli()))
 	}
 	p.followRange(start.Add(day/2), 2*day, "table", "meter", "field", "kwh", "daily", "kwh")
-	got := p.csv("kwh")
-	for i, increase := range []int{7, 30, 500} {
-		if want := fmt.Sprintf(`%sT00:00:00.000+00:00",%d,`, start.UTC().AddDate(0, 0, i).Format(time.DateOnly), increase); !strings.Contains(got, want) {
-			t.Errorf("the bars lack %s:\n%s", want, got)
-		}
+	p.expect(".panel", "The counter fell once, at "+start.Add(26*time.Hour).UTC().Format(time.DateTime))
+	p.captureBoth("increase", ".u-over")
+	expect.Equal(t, p.csvColumn("kwh", "increase"), []string{"36", fmt.Sprint(5658 - 1060 + 27 + 200), "240"})
+	p.press("SQL: kwh")
+	p.expect(".statement", "INCREASE(")
+
+	// The first step begins before the range. It has 2 kWh in each hour, and the next one has 1.
+	p.followRange(start, 20*time.Hour, "table", "meter", "field", "kwh", "rate", "kwh")
+	for _, column := range []string{"mean", "minimum", "maximum"} {
+		expect.Equal(t, slices.Compact(p.csvColumn("kwh", column)), []string{"0.000555555555555556", "0.000277777777777778"}, column)
 	}
+	expect.Equal(t, p.csvColumn("kwh", "time")[0], start.UTC().Format("2006-01-02T15:04:05.000+00:00"))
 }
 
 func testCurrentValues(t *testing.T, c *programs.Cluster, p tab) {
@@ -187,6 +216,19 @@ func testCurrentValues(t *testing.T, c *programs.Cluster, p tab) {
 	expectRows("panel x y z", slices.Repeat([]string{"7"}, 40)...)
 	writeLines(t, c, "plant", "cabinet,"+apitest.FormatList(100, "t#=xyz")+" "+apitest.FormatList(30, "f#=8"))
 	expectRows("cabinet x", slices.Repeat([]string{"8"}, 30)...)
+
+	// More than 100 series, fields or labels contain each of these searches.
+	var many strings.Builder
+	for i := 400; i > 0; i-- {
+		fmt.Fprintf(&many, "probes,sensor=%[1]d heat=%[1]d\nrack ch%[1]d=%[1]d\n", i)
+	}
+	writeLines(t, c, "plant", many.String())
+	for _, search := range []string{"sensor=3", "prob 3", "rack ch3"} {
+		expectRows("inside 4", "21.25")
+		p.search("values", search)
+		p.expect(".values", "Only 100 values")
+		expect.Equal(t, p.text(".values tr:first-child b"), "3", search)
+	}
 
 	expectRows("inside 4", "21.25")
 	p.press("inside")

@@ -124,7 +124,7 @@ func checkCSVEnd(t *testing.T, p tab, host *programs.Process) {
 	var last time.Time
 	programs.AwaitSeen(t, "the chart shows the last five minutes", func() (bool, string) {
 		file := p.csv("heat")
-		rows, err := csv.NewReader(strings.NewReader(file)).ReadAll()
+		rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(file, "\ufeff"))).ReadAll()
 		if err != nil || len(rows) < 2 {
 			return false, file
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -31,6 +32,9 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 	for hour, opening := range map[time.Duration]int{5: 100, 26: 0, 32: 100} {
 		fmt.Fprintf(&lines, "valves,valve=1 opening=%d %d\n", opening, start.Add(hour*time.Hour).UnixMilli())
 	}
+	for minute, heat := range map[time.Duration]int{-90: 20, -25: 20, -20: 95, -15: 20, 5: 21, 10: 22} { // the oven is cut within an hour
+		fmt.Fprintf(&lines, "ovens,oven=1 heat=%d %d\n", heat, cut.Add(30*time.Minute+minute*time.Minute).UnixMilli())
+	}
 	writeLines(t, c, "plant", lines.String())
 	await := func(statement, want string) {
 		programs.AwaitAfter(t, time.Minute, statement+" returns "+want, func() (bool, string) {
@@ -43,6 +47,7 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 	await("SELECT COUNT(*) AS n FROM history.pumps WHERE _n > 0", fmt.Sprint((365+50)*8))
 	await("SELECT COUNT(*) AS n FROM history.tanks WHERE _n > 0", "5")
 	await("SELECT COUNT(*) AS n FROM history.valves WHERE _n > 0", "3")
+	await("SELECT COUNT(*) AS n FROM history.ovens WHERE _n > 0", "2")
 	awaitStreams(t, c)
 	programs.Query(t, c.Client, "CREATE STREAM daily INTO archive.peaks AS SELECT _wstart, MAX(level__max) AS peak FROM history.tanks PARTITION BY tbname INTERVAL(24h)")
 	await("SELECT COUNT(peak) AS n FROM archive.peaks WHERE peak = 50", "1")
@@ -50,6 +55,7 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 	for _, table := range []string{"pumps", "tanks", "valves"} {
 		programs.Query(t, c.Client, fmt.Sprintf("DELETE FROM plant.%s WHERE _ts < %d", table, cut.UnixMilli()))
 	}
+	programs.Query(t, c.Client, fmt.Sprintf("DELETE FROM plant.ovens WHERE _ts < %d", cut.Add(30*time.Minute).UnixMilli()))
 	return c
 }
 
@@ -80,6 +86,15 @@ func TestTrendsOfSummaries(t *testing.T) {
 	p.expectLines("pump=1")
 	p.pointAt(0.5)
 	p.expect(".u-legend", "to 150)") // the range lies within one summary
+	p.expect("main", "the mean of each 60 min,")
+
+	p.followRange(cut.Add(-time.Hour), 2*time.Hour, "table", "ovens", "field", "heat")
+	p.expect("main", "the mean of each 15 s (60 min in summaries)")
+	expect.Equal(t, p.csvColumn("heat", "maximum")[:3], []string{"20", "95", "21"}, "the hour whose first rows have expired")
+	expect.Equal(t, p.csvColumn("heat", "samples")[:3], []string{"1", "3", "1"})
+	p.captureBoth("summaries-meet-rows", ".u-over")
+
+	p.followRange(start, day, "table", "pumps", "field", "flow", "tag.pump", "1")
 	expectOnlyRawRows := func() {
 		t.Helper()
 		p.expectLines("pump=1")
@@ -111,6 +126,7 @@ func TestTrendsOfSummaries(t *testing.T) {
 	if got := p.csv("level"); !strings.Contains(got, ",50,") {
 		t.Errorf("the daily peaks lack that of the tank's first day:\n%s", got)
 	}
+	expect.Equal(t, p.csvColumn("level", "minimum")[0], "", "the minimum of a stream that has none")
 
 	expectNoBookkeeping := func(selector string) {
 		t.Helper()
@@ -135,4 +151,12 @@ func TestTrendsOfSummaries(t *testing.T) {
 	p.logIn("reader", "a long password").expect("main", "Is it serving?")
 	p.followRange(start, 365*day, "table", "pumps", "field", "flow")
 	expectOnlyRawRows()
+	p.expect(".panel", "Older values need a grant")
+	p.followRange(start, 30*day, "table", "pumps", "field", "flow")
+	p.expect(".panel", "Older values need a grant", "can read nothing in this range")
+	p.capture("summaries-grant")
+	expect.Equal(t, strings.Contains(p.text(".panel"), "history"), false, "the hidden database is named")
+	p.press("7d")
+	expectOnlyRawRows()
+	expect.Equal(t, strings.Contains(p.text(".panel"), "grant"), false, "the raw rows suffice, but a grant is asked for")
 }

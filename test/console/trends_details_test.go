@@ -29,6 +29,12 @@ func TestTrendsDetails(t *testing.T) {
 		{"several changes in a window", testSeveralChangesInAWindow},
 		{"increase per day", testIncreasePerDay},
 		{"current values", testCurrentValues},
+		{"samples between windows", testSamplesBetweenWindows},
+		{"exact values", testExactValues},
+		{"chart of a query", testChartOfQuery},
+		{"limit dialog", testLimitDialog},
+		{"repeated hour", testRepeatedHour},
+		{"during an upgrade", testDuringUpgrade},
 		{"senders", testSenders},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-rod/rod/lib/proto"
 
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
@@ -307,9 +308,18 @@ func TestTrendsOfPrometheusMetrics(t *testing.T) {
 			samples.WriteString(load.RemoteSample(start.Add(time.Duration(i)*15*time.Second), math.Float64bits(value(i)), labels...))
 		}
 	}
-	add(func(i int) float64 { return 3.75 * float64(i%100) }, "__name__", "cpu_seconds_total", "job", "node", "mode", "user") // with a reset
+	add(func(i int) float64 { return 3.75 * float64(i%100+1) }, "__name__", "cpu_seconds_total", "job", "node", "mode", "user") // with a reset
 	add(func(i int) float64 { return 11.25 * float64(i) }, "__name__", "cpu_seconds_total", "job", "node", "mode", "idle")
 	add(func(i int) float64 { return []float64{1.5, math.NaN()}[i/199] }, "__name__", "load1", "job", "node")
+	const staleMarker = 0x7ff0000000000002
+	for i := range 120 { // each has missed a scrape
+		labels := []string{"__name__", "up", "node", fmt.Sprint(i + 1)}
+		samples.WriteString(load.RemoteSample(start, math.Float64bits(1), labels...) + load.RemoteSample(start.Add(time.Second), staleMarker, labels...))
+		if i > 0 {
+			samples.WriteString(load.RemoteSample(start.Add(2*time.Second), math.Float64bits(1), labels...))
+		}
+	}
+	samples.WriteString(load.RemoteSample(start.Add(-day), math.Float64bits(7), "__name__", "boots", "job", "node"))
 	post(t, c, "/prometheus/v1/remote_write/prom", samples.String())
 
 	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
@@ -324,20 +334,35 @@ func TestTrendsOfPrometheusMetrics(t *testing.T) {
 	p.follow("db", "prom", "table", "metrics", "field", "cpu_seconds_total", "rate", "cpu_seconds_total", "tag.mode", "user",
 		"from", start.Add(-10*time.Minute).Format(time.RFC3339), "to", start.Add(50*time.Minute).Format(time.RFC3339))
 	p.expectLines("job=node, mode=user")
-	// Most windows are empty, but the line has no gaps. It is level, because the reset is not a negative rate.
+	// Most windows are empty, but the line has no gaps. It is level, and the reset is not a negative rate.
 	for fraction := 0.2; fraction < 0.98; fraction += 0.005 {
 		if got, want := p.peak(fraction), p.peak(0.2); got == 0 || math.Abs(got-want) > 0.02 {
 			t.Fatalf("the rate is at %.2f of the height at %.3f of the width, and at %.2f at its start", got, fraction, want)
 		}
 	}
 	p.show("cpu_seconds_total", "Value")
-	p.expect(".u-legend", "371.3")
+	p.expect(".u-legend", "375")
 
 	p.press("Values")
 	p.search("values", "cpu mode=user")
-	programs.AwaitSeen(t, "one value matches", func() (bool, string) { return p.text(".values b") == "371.25", p.text("main") })
+	programs.AwaitSeen(t, "one value matches", func() (bool, string) { return p.text(".values b") == "375", p.text("main") })
 	p.press("cpu_seconds_total")
 	p.expectLines("job=node, mode=user")
+
+	p.press("Values")
+	p.search("values", "load1")
+	programs.AwaitSeen(t, "the gauge is no number", func() (bool, string) { return p.text(".values b") == "NaN", p.text("main") })
+	p.search("values", "up 1")
+	p.expect(".values tr:first-child", "node=1", "stale")
+	expect.Equal(t, strings.Contains(p.text(".values"), "bits"), false, "the column bits is listed")
+	p.captureBoth("values-metrics", ".values b")
+
+	programs.Query(t, c.Client, "CREATE DATABASE summaries")
+	programs.Query(t, c.Client, "CREATE STREAM hourly INTO summaries.* AS SELECT _wstart, AVG(*), MAX(*) FROM prom.* PARTITION BY tbname INTERVAL(1h)")
+	p.search("values", "summaries boots__max")
+	p.press("boots__max")
+	p.press("7d")
+	p.expect(".u-legend", "job=node", "7")
 }
 
 func TestTrendsWithHostileNames(t *testing.T) {

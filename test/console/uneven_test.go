@@ -1,7 +1,9 @@
 package console
 
 import (
+	"bytes"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -72,10 +74,12 @@ func TestWallDisplayAfterSilence(t *testing.T) {
 	t.Parallel()
 	c := startWith(t, "CREATE DATABASE plant", "CREATE USER wall PASS 'a long password'", "GRANT READ ON plant.* TO wall")
 	writeLines(t, c, "plant", "kiln inside=111")
-	var silent atomic.Bool
+	var silent, losesValues atomic.Bool
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Hosts[0].HTTP})
 	address := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if silent.Load() {
+		body, _ := io.ReadAll(r.Body) // an incomplete body fails in the host
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		if silent.Load() || losesValues.Load() && bytes.Contains(body, []byte("kiln")) {
 			<-t.Context().Done()
 			return
 		}
@@ -94,6 +98,15 @@ func TestWallDisplayAfterSilence(t *testing.T) {
 	silent.Store(false)
 	p.expect(".values", "222")
 	programs.Await(t, "the page is no longer grey", func() bool { return p.text(".outdated") == "" })
+
+	// If the address moves quickly, the status never fails, and only the page's own request is lost.
+	losesValues.Store(true)
+	p.expect(".live-status", "Not live: last updated at")
+	p.capture("values-not-live")
+	writeLines(t, c, "plant", "kiln inside=333")
+	losesValues.Store(false)
+	p.expect(".values", "333")
+	programs.Await(t, "the page is live again", func() bool { return p.text(".live-status") == "" })
 }
 
 // A meter has last sent 60 kW, 200 days ago.

@@ -3,8 +3,9 @@
 
 import { activeAlarms, concerns, historyDatabase } from './alarms.js';
 import { completeUntil } from './api.js';
-import { debounce, html, poll, refreshing, update } from './dom.js';
+import { debounce, html, update } from './dom.js';
 import * as format from './format.js';
+import { keepLive } from './live.js';
 import { listTables, maxListed, maxSearchLength, naturalOrder, openSource, searchWords, serverTime } from './trends/source.js';
 import { viewHash } from './trends/view.js';
 import { badge, card, note, notice, numeric, table } from './widgets.js';
@@ -28,6 +29,7 @@ export function valuesPage(root, signal) {
     value: new URLSearchParams(location.hash.replace(/^[^?]*/, '')).get('search')?.slice(0, maxSearchLength),
     oninput: debounce(show, searchDelayMs),
   });
+  const status = html('div.live-status', { role: 'status' });
   const result = html('div.stack.values', null, note('Loading…'));
 
   function show() {
@@ -37,25 +39,22 @@ export function valuesPage(root, signal) {
     request = new AbortController();
     const requestSignal = AbortSignal.any([signal, request.signal]);
     const words = searchWords(search.value.toLowerCase());
-    let elapsedMs = 0;
-    const pauseMs = () => Math.min(Math.max(pauseFactor * elapsedMs, minPauseMs), maxPauseMs);
-    poll(requestSignal, pauseMs, async () => {
-      const start = performance.now();
-      const content = await refreshing(result, load(words, requestSignal))
-        .catch((error) => notice('bad', 'Cannot load the values: ', error.message));
-      elapsedMs = performance.now() - start;
-      if (!requestSignal.aborted) update(result, content);
+    const pauseMs = (elapsedMs) => Math.min(Math.max(pauseFactor * elapsedMs, minPauseMs), maxPauseMs);
+    keepLive(requestSignal, { content: result, status, pauseMs }, async (attempt) => {
+      const { content, now } = await load(words, attempt)
+        .catch((error) => ({ content: notice('bad', 'Cannot load the values: ', error.message) }));
+      if (!attempt.aborted) update(result, content);
+      return now;
     });
   }
 
-  root.append(card('Current values', search, result));
+  root.append(card('Current values', search, status, result));
   show();
 }
 
-/** Returns the table of the values that match all words. A measurement that fails does not hide the others. */
-async function load(words, signal) {
-  const tables = (await listTables('', '', signal, maxSearchedTables)).filter(({ database }) => database !== historyDatabase);
-  const queue = tables.sort((a, b) => naturalOrder(a.database, b.database) || naturalOrder(a.table, b.table)).slice(0, maxSearchedTables);
+/** Returns {values, failures}: more than maxListed values of the tables, or all that match. A table that fails hides no other. */
+async function find(tables, words, onlyExact, signal) {
+  const queue = [...tables];
   const values = [];
   const failures = [];
   for (const { database, table, opened } of queue) {
@@ -63,18 +62,37 @@ async function load(words, signal) {
     try {
       const source = opened ?? await openSource(database, table, signal);
       if (source.isSummary && !opened) queue.push({ database, table, opened: source }); // summaries come last
-      else values.push(...await source.currentValues(words, maxListed + 1 - values.length, signal));
+      else values.push(...await source.currentValues(words, onlyExact, maxListed + 1 - values.length, signal));
     } catch (error) {
       if (error.unanswered) throw error;
       if (!error.denied) failures.push(`${database}.${table}: ${error.message}`);
     }
   }
+  return { values, failures };
+}
+
+const keyOf = ({ source, child, column }) => JSON.stringify([source.from, child, column]);
+
+/** Returns {content, now}: the table of the values that match all words, the exact matches first, and the host's time. */
+async function load(words, signal) {
+  const tables = (await listTables('', '', signal, maxSearchedTables)).filter(({ database }) => database !== historyDatabase);
+  const searched = tables.sort((a, b) => naturalOrder(a.database, b.database) || naturalOrder(a.table, b.table)).slice(0, maxSearchedTables);
+  const { values: found, failures } = await find(searched, words, false, signal);
+
+  // If the list is full, the exact matches may be among those that it omits.
+  if (found.length > maxListed && words.length > 0) {
+    const exact = await find(searched, words, true, signal);
+    found.push(...exact.values);
+    failures.push(...exact.failures.filter((failure) => !failures.includes(failure)));
+  }
+  const values = [...new Map(found.map((value) => [keyOf(value), value])).values()].sort((a, b) => b.isExact - a.isExact);
+
   const alarms = await activeAlarms(AbortSignal.any([signal, AbortSignal.timeout(maxPauseMs)])).catch((error) => {
     failures.push(`the alarms: ${error.message}`);
     return [];
   });
   const now = await serverTime(signal);
-  return [
+  const content = [
     failures.length > 0 && notice('warn', 'Cannot read ', format.list(failures, 1)),
     tables.length > maxSearchedTables && notice('info', `Only ${maxSearchedTables} measurements were searched. Trends finds the others.`),
     values.length > maxListed && notice('info', `Only ${maxListed} values are listed. Search for the others.`),
@@ -82,11 +100,12 @@ async function load(words, signal) {
       values.slice(0, maxListed).map((value) => row(value, now, alarms)), 'No value that you may read matches.'),
     note(`As of ${format.time(completeUntil() ?? now)}. An old value is either unchanged, or its sender is down.`),
   ];
+  return { content, now };
 }
 
-function row({ source, child, field, filters, label, value, time }, now, alarms) {
+function row({ source, child, column, field, filters, label, value, time }, now, alarms) {
   const { database, table } = source;
-  const raised = alarms.filter((alarm) => concerns(alarm, database, child, source.column(field)));
+  const raised = alarms.filter((alarm) => concerns(alarm, database, child, column));
   return [
     `${database}.${table}`,
     html('span.marked', null, label, raised.map(({ alarm }) => badge('bad', alarm))),

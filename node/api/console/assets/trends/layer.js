@@ -7,32 +7,36 @@ import { anyOf, maxLines, rows, timeLiteral, where } from './source.js';
 const maxLayers = 5;
 
 /**
- * Returns {layers, failure}: the layers of a field, the finest first, including summaries of summaries.
- * failure is an error in finding summaries, which must not hide the raw rows.
+ * Returns {layers, failure, lacksGrant}: the layers of a field, the finest first, including summaries of summaries.
+ * failure is an error in finding summaries, which must not hide the raw rows. lacksGrant means that the account may not read some.
  */
-export async function layersOf(source, { field, filters, counter }, signal) {
+export async function layersOf(source, { field, filters }, signal) {
   const mean = source.column(field);
-  const [min, max, last] = ['min', 'max', 'last'].map((name) => source.resultOf(mean, name));
-  const columns = { mean, min, max, last, count: source.countOf(mean) };
-  const skipsZero = Boolean(counter) && source.holdsValues;
-  const layers = [new Layer({ source, field, filters, signal, columns, skipsZero, kind: source.kind(field), windowMs: 0, prefix: '', suffix: '' })];
+  const [first, min, max, last] = ['first', 'min', 'max', 'last'].map((name) => source.resultOf(mean, name));
+  const start = source.isSummary ? [first, min].find((name) => /__(first|min)$/.test(name)) : mean;
+  const columns = { mean, min, max, last, start, count: source.countOf(mean) };
+  const windowMs = await source.windowMs(signal);
+  const layers = [new Layer({ source, field, filters, signal, columns, windowMs, kind: source.kind(field), prefix: '', suffix: '' })];
+
   let failure;
   try {
     for (let i = 0; i < layers.length && layers.length < maxLayers; i++) layers.push(...await layers[i].summaries());
   } catch (error) {
     failure = error;
   }
-  return { layers: layers.slice(0, maxLayers).sort((a, b) => a.windowMs - b.windowMs), failure };
+  const lacksGrant = layers.some((layer) => layer.source.hasHiddenSummaries);
+  return { layers: layers.slice(0, maxLayers).sort((a, b) => b.isBase - a.isBase || a.windowMs - b.windowMs), failure, lacksGrant };
 }
 
-class Layer {
+export class Layer {
   source;
   field;
   kind; // of the field
   filters;
   signal;
-  columns; // the names of the columns mean, min, max, last and, if there is one, count
-  skipsZero; // a meter's reading of 0 is false, as from a restarted gateway
+  parent; // the layer that the stream reads
+  columns; // the names of the columns mean, min, max, last and, if they exist, count and start: a counter at the window's start
+  standIns = []; // those of min, max and last whose column has another function, because the stream lacks them
   functions; // the names of the stream's functions that the columns hold
   windowMs; // 0 for raw rows
   prefix; // with suffix, turns the name of a raw child table into that in this layer
@@ -40,6 +44,11 @@ class Layer {
 
   constructor(properties) {
     Object.assign(this, properties);
+  }
+
+  /** Reports whether this is the table that the user has chosen. It may itself be the target of a stream. */
+  get isBase() {
+    return !this.parent;
   }
 
   /** Returns the layers that streams compute from this one. Another function stands in for one that a stream lacks. */
@@ -53,10 +62,17 @@ class Layer {
       if (!mean || !canFilter) continue;
       const roles = Object.entries({ mean, min: min ?? mean, max: max ?? mean, last: last ?? mean });
       const columns = Object.fromEntries(roles.map(([role, output]) => [role, output.target_column]));
+      const standIns = Object.entries({ min, max, last }).filter(([role, output]) => !output || this.standIns.includes(role));
+      const start = find('start', 'first') ?? find('start', 'min');
       layers.push(new Layer({
-        ...this,
+        field: this.field,
+        kind: this.kind,
+        filters: this.filters,
+        signal: this.signal,
+        parent: this,
         source: target,
-        columns: { ...columns, count: target.countOf(mean.field) },
+        columns: { ...columns, start: start?.target_column, count: target.countOf(mean.field) },
+        standIns: standIns.map(([role]) => role),
         functions: [...new Set(roles.map(([, output]) => output.function.toUpperCase()))],
         windowMs: 1000 * Math.max(mean.window_seconds, 1),
         prefix: mean.table_prefix + this.prefix,
@@ -66,10 +82,11 @@ class Layer {
     return layers;
   }
 
-  #ownName = (table) => this.prefix + table + this.suffix;
-  #rawName = (table) => table.slice(this.prefix.length, table.length - this.suffix.length);
-  #named = (tables) => this.source.tagCondition('tbname', tables.map(this.#ownName));
-  #present = () => `${quoteName(this.columns.last)} ${this.skipsZero ? '<> 0' : 'IS NOT NULL'}`;
+  ownName = (table) => this.prefix + table + this.suffix;
+  rawName = (table) => table.slice(this.prefix.length, table.length - this.suffix.length);
+  named = (tables) => this.source.tagCondition('tbname', tables.map(this.ownName));
+  #isTable = (table) => `tbname = ${quoteString(this.ownName(table))}`;
+  #present = () => `${quoteName(this.columns.last)} IS NOT NULL`;
 
   /** Numbers and booleans become numbers. A large integer arrives as a text. */
   #parse = (value) => (this.kind === 'text' ? value : Number(value));
@@ -78,30 +95,62 @@ class Layer {
   #ends = (operator, time) => `${this.source.time} ${operator} ${timeLiteral(time - Math.max(this.windowMs - 1, 0))}`;
   #overlaps = ({ from, to }) => `${this.#ends('>=', from)} AND ${this.source.time} < ${timeLiteral(to)}`;
 
-  #filtered() {
-    const condition = ([tag, values]) => (tag === 'tbname' ? this.#named(values) : this.source.tagCondition(tag, values));
+  filtered() {
+    const condition = ([tag, values]) => (tag === 'tbname' ? this.named(values) : this.source.tagCondition(tag, values));
     return [this.source.fieldCondition([this.field]), ...[...this.filters].map(condition)];
   }
 
-  /** Returns the conditions for the rows of series. Summaries stop before the first value that a series already has. */
+  /** Returns the items of a PARTITION BY. The tags are for a user who copies the statement. */
+  keys(tags) {
+    return ['tbname', ...tags.filter((name) => this.source.hasTag(name)).map((name) => this.source.tag(name))].join(', ');
+  }
+
+  /**
+   * Returns the conditions for the rows of series. Summaries stop before the first value that a series already has.
+   * They include the window of that value if the series has the property overlap.
+   */
   #rowsOf(series) {
-    const older = ({ table, first }) => `tbname = ${quoteString(this.#ownName(table))}${first ? ` AND ${this.#ends('<', first.time)}` : ''}`;
-    return [this.#named(series.map((s) => s.table)), this.windowMs > 0 && anyOf(series.map(older))];
+    const before = ({ first, overlap }) => (overlap ? `${this.source.time} < ${timeLiteral(first.time)}` : this.#ends('<', first.time));
+    const older = (s) => `${this.#isTable(s.table)}${s.first ? ` AND ${before(s)}` : ''}`;
+    return [this.named(series.map((s) => s.table)), !this.isBase && anyOf(series.map(older))];
+  }
+
+  /**
+   * Finds the series whose first value is in a window of which finer has lost earlier values. finer is the layer of that value.
+   * It returns a map from the table to {count}, the number of the window's values that still exist.
+   */
+  async overlaps(series, finer) {
+    const { source } = this;
+    const around = ({ table, first }) => `${this.#isTable(table)} AND ${this.#overlaps({ from: first.time, to: first.time })}`;
+    const windows = await rows(`SELECT tbname, ${source.time}, ${quoteName(this.columns.count ?? '_n')} FROM ${source.from}
+      ${where(this.named(series.map((s) => s.table)), anyOf(series.map(around)), this.#present())}`, this.signal);
+
+    // A stream counts the rows of its source. So does another stream on that source.
+    const other = finer.parent === this.parent ? finer : this.parent;
+    const total = other === this.parent ? `COUNT(${quoteName(other.columns.mean)})` : other.#aggregates().samples;
+    const overlaps = new Map();
+    for (const [name, start, summarized] of windows) {
+      const [table, from] = [this.rawName(name), Date.parse(start)];
+      const conditions = where(other.#isTable(table), other.#overlaps({ from, to: from + this.windowMs }));
+      const [[count] = [0]] = await rows(`SELECT ${total} FROM ${other.source.from} ${conditions}`, this.signal);
+      if (summarized > count) overlaps.set(table, { count });
+    }
+    return overlaps;
   }
 
   /** Returns more than maxLines series that have a value in the range, or all, as {table, tags}. */
   async seriesIn(range) {
     const { source } = this;
     const found = await rows(`SELECT ${['tbname', ...source.tagColumns].join(', ')} FROM ${source.from}
-      ${where(this.#overlaps(range), this.#filtered(), this.#present())} PARTITION BY tbname SLIMIT ${maxLines + 1} LIMIT 1`, this.signal);
-    return found.map(([table, ...tags]) => ({ table: this.#rawName(table), tags: source.tagsOf(tags) }));
+      ${where(this.#overlaps(range), this.filtered(), this.#present())} PARTITION BY tbname SLIMIT ${maxLines + 1} LIMIT 1`, this.signal);
+    return found.map(([table, ...tags]) => ({ table: this.rawName(table), tags: source.tagsOf(tags) }));
   }
 
   /** Returns the last values before a time as {table, tags, time, value}, the newest first. Both arguments are optional. */
   async lastBefore(time, series) {
-    const conditions = [time !== undefined && this.#ends('<', time), series ? this.#rowsOf(series) : this.#filtered(), this.#present()].flat();
+    const conditions = [time !== undefined && this.#ends('<', time), series ? this.#rowsOf(series) : this.filtered(), this.#present()].flat();
     const found = await this.source.lastValues(this.columns.last, conditions, `ORDER BY 2 DESC LIMIT ${maxLines + 1}`, this.signal);
-    return found.map((last) => ({ ...last, table: this.#rawName(last.table), value: this.#parse(last.value) }));
+    return found.map((last) => ({ ...last, table: this.rawName(last.table), value: this.#parse(last.value) }));
   }
 
   /** Returns the first rows of each series in the range, as a map from its table to a list of {time, value}. */
@@ -120,67 +169,63 @@ class Layer {
     const found = await rows(`SELECT ${items}, tbname FROM ${this.source.from}
       ${where(this.#overlaps(range), this.#rowsOf(series), this.#present())} PARTITION BY tbname ${clauses}`, this.signal);
     const values = found.map(([time, value, table]) => ({ table, time: Date.parse(time), value: this.#parse(value) }));
-    return Map.groupBy(values, ({ table }) => this.#rawName(table));
+    return Map.groupBy(values, ({ table }) => this.rawName(table));
   }
 
-  /**
-   * Returns {statement, points}, where points maps each table to its windows (segments.js). counter is an entry of
-   * view.counters, or undefined. The statement also selects the tags, for a user who copies it.
-   */
-  async windows(series, { range, interval, hold, counter }, tags) {
-    const { source } = this;
-    const needsNames = this.windowMs > 0 || await this.#hasManyTables();
-    let input = `${source.from}\n${where(this.#overlaps(range), this.#filtered(), needsNames && this.#rowsOf(series), counter && this.#present())}`;
-    if (counter) { // A decrease is the reset of a counter, and is ignored.
-      const reading = quoteName(this.columns.last);
-      const change = counter.period ? `DIFF(${reading})` : `DIFF(${source.time}) AS _elapsed, DERIVATIVE(${reading}, 1s, 0)`;
-      input = `(SELECT ${[`${change} AS _change`, 'tbname AS _table', ...source.tagColumns].join(', ')} FROM ${input}\nPARTITION BY tbname)`;
-      if (!counter.period) input += '\nWHERE _change >= 0';
-    }
-    const aggregates = this.#aggregates(counter, hold);
+  /** Returns {statement, points}, where points maps each table to its windows (segments.js). */
+  async windows(series, { range, interval, hold }, tags) {
+    const conditions = where(this.#overlaps(range), this.filtered(), await this.needsNames() && this.#rowsOf(series));
+    const aggregates = this.#aggregates(hold);
     const items = Object.entries(aggregates).map(([name, sql]) => `${sql} AS ${name}`);
-    const keys = [counter ? '_table' : 'tbname', ...tags.filter((name) => source.hasTag(name)).map((name) => source.tag(name))].join(', ');
+    const keys = this.keys(tags);
     const statement = `SELECT _wstart AS time, _wend, ${items.join(', ')},
-  ${keys}\nFROM ${input}\nPARTITION BY ${keys} INTERVAL(${(counter?.period ?? interval).sql})`;
+  ${keys}\nFROM ${this.source.from}\n${conditions}\nPARTITION BY ${keys} INTERVAL(${interval.sql})`;
 
     const names = [...Object.keys(aggregates), 'table'];
     const points = (await rows(statement, this.signal)).flatMap(([start, end, ...values]) => {
       const row = Object.fromEntries(names.map((name, i) => [name, values[i]]));
       return row.samples > 0 || row.mean != null ? [this.#point(row, Date.parse(start), Date.parse(end))] : [];
     });
-    return { statement, points: Map.groupBy(points.sort((a, b) => a.time - b.time), ({ table }) => this.#rawName(table)) };
+    return { statement, points: Map.groupBy(points.sort((a, b) => a.time - b.time), ({ table }) => this.rawName(table)) };
   }
 
-  /** Returns the point for a row of windows. The extremes include a value that is held from before the window. */
+  /** Returns the point for a row of windows. A window without rows has one value, which is held. */
   #point(row, time, end) {
-    const [mean, min, max, last] = [row.mean, row.minimum, row.maximum, row.latest].map((value) => this.#parse(row.increase ?? value ?? row.mean));
-    const extremes = this.kind === 'text' ? { min, max } : { min: Math.min(min, mean), max: Math.max(max, mean) };
+    const parse = (value) => this.#parse(value ?? row.mean);
+    const [min, max] = [row.minimum, row.maximum].map(parse);
+    const isFlat = this.windowMs === 0 && min === max; // its mean may have a rounding error
+    const mean = isFlat ? min : parse(row.mean ?? row.latest);
     const isSummary = this.windowMs > 0;
     return {
-      table: row.table, time, end: Math.max(end, time + this.windowMs), mean, ...extremes, last, count: row.samples,
-      hasFallen: row.least < 0, isSummary, isUnweighted: isSummary && !this.functions.includes('HELD_AVG'),
+      table: row.table, time, end: Math.max(end, time + this.windowMs), mean, min, max, last: parse(row.latest ?? mean), count: row.samples,
+      exactLast: typeof row.latest === 'string' ? row.latest : undefined,
+      standIns: this.standIns, isSummary, isUnweighted: !this.isBase && !this.functions.includes('HELD_AVG'),
     };
   }
 
   /** Returns the SQL for the results of a window, by name. */
-  #aggregates(counter, hold) {
-    if (counter?.period) return { increase: 'SUM(GREATEST(_change, 0))', least: 'MIN(_change)', samples: 'COUNT(_change)' };
+  #aggregates(hold) {
     const [mean, min, max, last] = ['mean', 'min', 'max', 'last'].map((role) => {
-      const column = counter ? '_change' : quoteName(this.columns[role]);
+      const column = quoteName(this.columns[role]);
       return this.kind === 'boolean' ? `CAST(${column} AS DOUBLE)` : column;
     });
-    const others = { minimum: `MIN(${min})`, maximum: `MAX(${max})`, samples: `COUNT(${mean})`, latest: `LAST(${last})` };
-    if (this.kind === 'text') return others;
-    if (counter) return { mean: 'SUM(_change * _elapsed) / SUM(_elapsed)', ...others };
-    if (this.source.holdsValues && !this.source.isSummary && this.windowMs === 0) return { mean: `HELD_AVG(${quoteName(this.columns.mean)}, ${hold.sql})`, ...others };
-    if (this.columns.count) others.samples = `SUM(NVL2(${mean}, IFNULL(${quoteName(this.columns.count)}, 1), 0))`; // a restored result may have no count
-    return { mean: `AVG(${mean})`, ...others };
+    const results = { minimum: `MIN(${min})`, maximum: `MAX(${max})`, samples: `COUNT(${mean})`, latest: `LAST(${last})` };
+    if (this.kind === 'text') return results;
+    if (this.columns.count) { // a restored result may have no count
+      results.samples = `SUM(NVL2(${mean}, IFNULL(${quoteName(this.columns.count)}, 1), 0))`;
+    }
+    if (!this.source.holdsValues || this.source.isSummary) return { mean: `AVG(${mean})`, ...results };
+
+    // The held functions know no time after now, but a sender's clock may be ahead.
+    const held = (name) => `IFNULL(HELD_${name}(${mean}, ${hold.sql}), ${name}(${mean}))`;
+    return { mean: held('AVG'), ...results, minimum: held('MIN'), maximum: held('MAX') };
   }
 
-  /** Reports whether more tables pass the filters than a chart has lines. A statement would read those that lack the field, too. */
-  async #hasManyTables() {
+  /** Reports whether a statement must name its tables. Otherwise it reads all that pass the filters, even those without the field. */
+  async needsNames() {
+    if (!this.isBase) return true;
     if (this.source.tagColumns.length === 0) return false;
-    const tables = await rows(`SELECT TAGS tbname FROM ${this.source.from} ${where(this.#filtered())} LIMIT ${maxLines + 1}`, this.signal);
+    const tables = await rows(`SELECT TAGS tbname FROM ${this.source.from} ${where(this.filtered())} LIMIT ${maxLines + 1}`, this.signal);
     return tables.length > maxLines;
   }
 }

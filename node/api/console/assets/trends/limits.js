@@ -5,18 +5,18 @@ import { activeAlarms, historyDatabase } from '../alarms.js';
 import { execute, query, quoteName, quoteString } from '../api.js';
 import { html, update } from '../dom.js';
 import { note, notice } from '../widgets.js';
+import { clearingProblem, freeName, maxNameLength } from './rule.js';
 import { anyOf, rows, timeLiteral, where } from './source.js';
 import { parseView } from './view.js';
 
 const maxEvents = 5000;
-const maxNameLength = 64;
 const collectorTag = 'host'; // Telegraf's; an alarm that tests it misses the rows of a replaced gateway
 
-/** Returns the rows of SHOW ALARM RULES for a field. Each also has values, the numbers that it compares the field with, and their terms. */
-async function rulesOf(source, field, signal) {
+/** Returns those of the rows of SHOW ALARM RULES that concern a field. Each also has values, the numbers that it compares the field with, and their terms. */
+function rulesOf(source, field, all) {
   const column = source.column(field);
   const isOnField = (rule) => column === field || rule.sql.includes(quoteString(field)); // all metrics share one column
-  return (await query('SHOW ALARM RULES', signal))
+  return all
     .filter((rule) => rule.db_name === source.database && rule.table_name === source.table && isOnField(rule))
     .map((rule) => ({ ...rule, values: JSON.parse(rule.limits)[column] ?? [], terms: JSON.parse(rule.limit_terms ?? '{}')[column] ?? [] }));
 }
@@ -44,7 +44,7 @@ async function limitsOf(source, rules, tables, signal) {
  * isPartial means that the account may not read the history, so that only the active alarms have a period.
  */
 export async function loadAlarms(source, { field, tables, range }, signal) {
-  const rules = await rulesOf(source, field, signal);
+  const rules = rulesOf(source, field, await query('SHOW ALARM RULES', signal));
   const limits = await limitsOf(source, rules, tables, signal);
   if (rules.length === 0 || tables.length === 0) return { limits, periods: [] };
 
@@ -86,14 +86,21 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
   const input = (name, attributes) => html('input', { name, type: 'number', step: 'any', ...attributes });
   const labelled = (text, ...controls) => html('label', null, html('span', null, text), controls);
   const statement = html('code');
+  const problem = html('div.stack', { role: 'status' });
   const existing = html('div.stack');
   const outcome = html('div', { role: 'alert' });
   const choices = [...filters].map(([tag, values]) => {
     const box = html('input', { type: 'checkbox', value: tag, checked: tag !== collectorTag });
     return { tag, values, box };
   });
+  const clearLabel = html('span');
+  const submit = html('button.primary', null, 'Set the limit');
+  let takenNames = [];
+  let hasOwnName = false; // the user has typed the name
+  let isRunning = false;
+  let isSet = false; // the form is unchanged since its limit was set
   const scope = choices.length > 0 ? ' that has the ticked tags' : '';
-  const form = html('form.stack.limit', { oninput: () => update(statement, form.checkValidity() && statementOf(form)), onsubmit: create },
+  const form = html('form.stack.limit', { oninput: edited, onsubmit: create },
     html('h2', null, `Set a limit on ${field}`),
     note(`It applies to each series of ${source.table}${scope}. The targets of tnode alerts get a message when it is passed.`),
     choices.map(({ tag, values, box }) => html('label.scope', null, box, `${tag}=${values.join(', ')}`,
@@ -101,16 +108,37 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
     labelled('Raise an alarm', html('select', { name: 'side' }, html('option', { value: '>' }, 'above'), html('option', { value: '<' }, 'below')),
       input('limit', { required: true, autofocus: true, 'aria-label': 'Limit' })),
     labelled('after this many seconds', input('seconds', { min: 0, step: 1, value: 60, required: true })),
-    labelled('Clear it beyond', input('until', { placeholder: 'the limit' })),
-    labelled('Name', input('alarm', { type: 'text', required: true, maxlength: maxNameLength, pattern: '\\w+', value: defaultName(source, field) })),
-    statement, existing, outcome,
-    html('div.row', null, html('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), html('button.primary', null, 'Set the limit')));
+    html('label', null, clearLabel, input('until', { placeholder: 'the limit' })),
+    labelled('Name', input('alarm', { type: 'text', required: true, maxlength: maxNameLength, pattern: '\\w+' })),
+    problem, statement, existing, outcome,
+    html('div.row', null, html('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), submit));
   const dialog = html('dialog', { 'aria-label': 'Set a limit', onclose: () => dialog.remove() }, form);
+
+  const tickedChoices = () => choices.filter(({ box }) => box.checked);
+
+  function edited({ target }) {
+    hasOwnName ||= target.name === 'alarm';
+    isSet = false;
+    check();
+  }
+
+  /** Proposes a name, marks what is wrong, and shows the statement. */
+  function check() {
+    const { side, limit, until, alarm } = form.elements;
+    submit.ariaDisabled = isRunning || isSet; // a disabled button would lose the focus
+    if (isSet) return;
+
+    if (!hasOwnName) alarm.value = freeName([source.table, field, ...tickedChoices().flatMap(({ values }) => values)], takenNames);
+    alarm.setCustomValidity(takenNames.includes(alarm.value) ? 'Another alarm has this name. Choose a different one.' : '');
+    until.setCustomValidity(clearingProblem(side.value, limit.valueAsNumber, until.valueAsNumber));
+    update(clearLabel, side.value === '>' ? 'Clear it below' : 'Clear it above');
+    update(statement, form.checkValidity() && statementOf(form));
+    update(problem, [until, alarm].filter(({ validity }) => validity.customError).map((input) => notice('warn', input.validationMessage)));
+  }
 
   function statementOf({ elements: { side, limit, seconds, until, alarm } }) {
     const column = quoteName(source.column(field));
-    const ticked = choices.filter(({ box }) => box.checked);
-    const series = [source.fieldCondition([field]), ...ticked.map(({ tag, values }) => source.tagCondition(tag, values))];
+    const series = [source.fieldCondition([field]), ...tickedChoices().map(({ tag, values }) => source.tagCondition(tag, values))];
     return [
       `CREATE ALARM ${quoteName(alarm.value)} ON ${source.from}`,
       `WHEN ${[`${column} ${side.value} ${limit.valueAsNumber}`, ...series].filter(Boolean).join(' AND ')}`,
@@ -119,9 +147,14 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
     ].filter(Boolean).join(' ');
   }
 
-  async function run(text, success) {
+  /** Runs a statement, unless one is running. creates tells whether it is that of the form. */
+  async function run(text, success, creates) {
+    if (isRunning) return;
+    isRunning = true;
+    check();
     try {
       const { column_meta: columns, data } = await execute(text);
+      isSet = creates;
       const ignored = columns[0][0] === 'ignored_series' && ` It ignores ${data.length} series that ended long ago, such as ${data[0][0]}.`;
       update(outcome, notice('good', success, ignored), columns.at(-1)[0] === 'warning' && notice('warn', 'But ', data[0].at(-1)));
       onChange();
@@ -129,22 +162,28 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
     } catch (error) {
       update(outcome, notice('bad', error.message, error.unanswered && ' The statement may have taken effect.'));
     }
+    isRunning = false;
+    check();
   }
 
   function create(event) {
     event.preventDefault();
-    run(statementOf(form), 'The limit is set.');
+    if (!isSet) run(statementOf(form), 'The limit is set.', true);
   }
 
   async function listExisting() {
-    const rules = (await rulesOf(source, field, signal)).filter((rule) => rule.values.length > 0);
+    const all = await query('SHOW ALARM RULES', signal);
+    takenNames = all.map((rule) => rule.alarm);
+    check();
+
+    const rules = rulesOf(source, field, all).filter((rule) => rule.values.length > 0);
     update(existing, rules.map(({ alarm, sql }) => html('div.rule', null, html('code', null, sql), html('button', {
       type: 'button', 'aria-label': `Drop: ${alarm}`, onclick: () => confirmDrop(alarm),
     }, 'Drop'))), rules.length > 0 && html('a', { href: '#alarms' }, 'Change a limit on the page Alarms'));
   }
 
   function confirmDrop(alarm) {
-    const drop = () => run(`DROP ALARM ${quoteName(alarm)}`, `${alarm} is dropped.`);
+    const drop = () => run(`DROP ALARM ${quoteName(alarm)}`, `${alarm} is dropped.`, false);
     outcome.replaceChildren(notice('warn', html('p', null, `Drop ${alarm}? It then watches no series, and its active alarms end.`),
       html('div.row', null,
         html('button', { type: 'button', onclick: () => update(outcome) }, 'Do not drop it'),
@@ -153,8 +192,7 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
 
   signal.addEventListener('abort', () => dialog.close());
   document.body.append(dialog);
+  check();
   dialog.showModal();
   listExisting().catch((error) => update(outcome, notice('warn', 'Cannot list the alarms: ', error.message)));
 }
-
-const defaultName = (source, field) => `${source.table}_${field}`.toLowerCase().replace(/\W/g, '_').slice(0, maxNameLength);

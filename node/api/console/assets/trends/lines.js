@@ -2,16 +2,19 @@
 // has the value before the range.
 //
 // Invariant: a coarser layer supplies only what is older than all values of the finer ones, so nothing counts twice.
+// Only a summary whose window has partly expired also covers later values. It is drawn up to the first of them.
 //
-// A series is {table, tags, label, points, first, prior, lastTime, samplingMs, parts}. first is its oldest value in the range so far, and
-// prior the last one before the range. Both are {time, value}. lastTime is that of its last raw value up to the end of the range.
-// samplingMs is set if the samples are regular.
-// parts maps each layer to what it has supplied: {table, points}, and first as it was before that layer.
+// A series is {table, tags, label, points, first, prior, lastTime, samplingMs, parts, falls}. first is its oldest value in the range so
+// far, and prior the last one before the range. Both are {time, value}. lastTime is that of its last raw value up to the end of the range.
+// samplingMs is set if the samples are regular. falls is described in counter.js.
+// parts maps each layer to what it has supplied: {table, points}, and first and overlap as they were for that layer.
 
 import { completeUntil } from '../api.js';
+import { readCounters } from './counter.js';
 import { layersOf } from './layer.js';
 import { addShares, samplingInterval, segmentsOf, silenceAt } from './segments.js';
 import { labelled, labelTags, maxLines } from './source.js';
+import { mergeBars } from './steps.js';
 
 const probedValues = 20; // show whether a series is regular
 const maxTextRows = 20e6; // take the host a few seconds
@@ -19,22 +22,31 @@ const maxChanges = 50000; // about 4 MB
 const maxBars = 4000;
 
 /**
- * Returns {lines, tags, truncated, statements, summaries, failure, newest, fallen} for a request, which is {field, filters, counter, range,
- * interval, hold, now}. A line is a series with segments, silenceMs and holds, and tags are those in the labels. summaries are the layers that were
- * used besides the raw rows, as {layer, until}. newest is the time of the newest value, and is set only if none is in the range.
- * failure is that of layersOf. fallen lists the starts of the bars in which a counter has decreased.
+ * Returns the chart for a request, which is {field, filters, counter, range, interval, hold, now}. A chart has these properties:
+ *
+ *   lines       the series, each with segments, silenceMs, holds, and held: the value that is held at the start of the range
+ *   tags        those in the labels
+ *   truncated   whether more series match
+ *   statements  the SQL of the windows
+ *   summaries   the layers that were used besides the base, as {layer, until}
+ *   widths      the lengths of the windows that the lines show, in milliseconds
+ *   failure     that of layersOf
+ *   lacksGrant  whether older values may be in summaries that the account may not read
+ *   newest      the time of the newest value; it is set only if none is in the range
+ *   falls       the times at which a counter has decreased
  */
 export async function loadLines(source, request, signal) {
   const { field, counter, now } = request;
   const period = counter?.period;
   const range = period ? wholePeriods(request.range, period) : request.range;
   const holdMs = source.holdsValues && !counter ? request.hold.ms : 0;
-  const { layers: all, failure } = await layersOf(source, request, signal);
-  const layers = all.filter((layer) => !period || layer.windowMs <= period.ms);
+  const { layers: all, failure, lacksGrant } = await layersOf(source, request, signal);
+  const layers = all.filter((layer) => layer.isBase || !period || layer.windowMs <= period.ms);
   const found = await findSeries(layers, range, holdMs);
-  const tags = labelTags(found.slice(0, maxLines));
+  const tags = labelTags(source, found.slice(0, maxLines));
   const series = labelled(found.slice(0, maxLines), tags);
-  const chart = { tags, truncated: found.length > maxLines, statements: [], summaries: [], failure };
+  const chart = { range, tags, truncated: found.length > maxLines, statements: [], summaries: [], widths: [], failure };
+
   // No value is held beyond what a host without a master knows. findSeries has learnt that time.
   const known = { from: range.from, to: Math.max(range.from, Math.min(range.to, completeUntil() ?? range.to)) };
   for (const layer of layers) {
@@ -43,14 +55,19 @@ export async function loadLines(source, request, signal) {
   }
   const drawn = { from: range.from, to: Math.min(range.to, now, completeUntil() ?? now) };
   for (const layer of source.kind(field) === 'text' ? layers : []) await readShares(layer, series, drawn);
+
   for (const s of series) {
-    if (period) addIncrease(s, s.prior, period);
-    s.segments = period ? s.points : segmentsOf(s, drawn, holdMs);
+    if (period) s.points = mergeBars(s.points);
+    s.segments = counter ? s.points : segmentsOf(s, drawn, holdMs);
     s.silenceMs = silenceAt(s, drawn.to);
     s.holds = s.silenceMs < holdMs;
+    s.held = s.prior?.time + holdMs > range.from && holdMs > 0 ? s.prior.value : undefined;
   }
-  if (!series.some((s) => s.first)) chart.newest = await newestTime(layers);
-  chart.fallen = series.flatMap((s) => s.points.filter((point) => point.hasFallen).map((point) => point.time));
+
+  const hasValues = counter ? series.length > 0 : series.some((s) => s.first);
+  if (!hasValues) chart.newest = await newestTime(layers);
+  chart.lacksGrant = lacksGrant && (series.length > 0 ? series.some((s) => !s.prior) : Number.isNaN(await newestTime(layers, range.from)));
+  chart.falls = series.flatMap((s) => s.falls.filter(({ from, to }) => to > range.from && from < range.to).map(({ to }) => to));
   return { ...chart, lines: series.filter((s) => s.segments.length > 0) };
 }
 
@@ -63,7 +80,7 @@ async function findSeries(layers, range, holdMs) {
   for (const search of searches) {
     if (found.size > maxLines) break;
     for (const { table, tags } of await search()) {
-      if (!found.has(table)) found.set(table, { table, tags, points: [], parts: new Map() });
+      if (!found.has(table)) found.set(table, { table, tags, points: [], falls: [], parts: new Map() });
     }
   }
   return [...found.values()];
@@ -71,30 +88,53 @@ async function findSeries(layers, range, holdMs) {
 
 /** Extends the series into the past, and records in chart what it has used. */
 async function readLayer(layer, series, request, chart) {
-  const { range, counter } = request;
-  const probes = await layer.values(series, range, probedValues);
+  const { range, interval, counter } = request;
+  const pointCount = () => series.reduce((sum, s) => sum + s.points.length, 0);
+  const before = pointCount();
+  if (!counter) await markOverlaps(layer, series);
+  const probes = layer.isBase || !counter ? await layer.values(series, range, probedValues) : new Map();
+  for (const s of layer.isBase ? series : []) s.samplingMs = samplingInterval(probes.get(s.table) ?? [], layer.kind);
+
+  const { statements, ends } = await (counter ? readCounters : readValues)(layer, series, { ...request, probes }, chart.tags);
+  if (layer.isBase || ends.length > 0) chart.statements.push(...statements);
+  if (!layer.isBase && ends.length > 0) chart.summaries.push({ layer, until: Math.max(...ends) });
+  if (pointCount() > before && !counter?.period) chart.widths.push(Math.max(interval.ms, layer.windowMs));
+}
+
+/** Sets the property overlap (layer.js) of the series. The summary of a text has only the last value, which has not expired. */
+async function markOverlaps(layer, series) {
+  for (const s of series) s.overlap = undefined;
+  const begun = layer.kind === 'text' ? [] : series.filter((s) => s.first);
+  for (const [finer, group] of Map.groupBy(begun, (s) => [...s.parts.keys()].at(-1))) {
+    const overlaps = await layer.overlaps(group, finer);
+    for (const s of group) s.overlap = overlaps.get(s.table);
+  }
+}
+
+/** Is like readCounters, for the values themselves. probes has the first values of each table. */
+async function readValues(layer, series, request, tags) {
+  const { range, probes } = request;
   const priors = await layer.lastBefore(range.from, series);
-  const { statement, points } = await layer.windows(series, request, chart.tags);
-  const isRaw = layer.windowMs === 0;
-  const lasts = isRaw ? await layer.lastBefore(range.to, series) : [];
-  const ends = []; // of this layer's part in each series
+  const { statement, points } = await layer.windows(series, request, tags);
+  const lasts = layer.isBase ? await layer.lastBefore(range.to, series) : [];
+
+  const ends = [];
   for (const s of series) {
     const probe = probes.get(s.table);
     s.prior = priors.find(({ table }) => table === s.table);
     s.lastTime ??= lasts.find(({ table }) => table === s.table)?.time;
     const older = points.get(s.table) ?? [];
     if (s.prior || probe) ends.push(s.first?.time ?? older.findLast((point) => point.count > 0)?.end ?? range.from);
+
     const sharesWindow = s.first && s.points.length > 0 && older.length > 0;
-    if (sharesWindow && !counter?.period) s.points[0].time = s.first.time;
+    if (sharesWindow) s.points[0].time = s.first.time;
+    if (sharesWindow && s.overlap) older.at(-1).count -= s.overlap.count;
     s.points.unshift(...older);
     if (!probe) continue;
-    s.parts.set(layer, { table: s.table, first: s.first, points: older });
-    if (s.first && counter?.period) addIncrease(s, (await layer.lastBefore(s.first.time, [s]))[0], counter.period);
+    s.parts.set(layer, { table: s.table, first: s.first, overlap: s.overlap, points: older });
     s.first = probe[0];
-    if (isRaw) s.samplingMs = samplingInterval(probe, layer.kind);
   }
-  if (isRaw || ends.length > 0) chart.statements.push(statement);
-  if (!isRaw && ends.length > 0) chart.summaries.push({ layer, until: Math.max(...ends) });
+  return { statements: [statement], ends };
 }
 
 /** Reads how long each text lasted, because texts have no mean. A series that has too many gets the property approximate. */
@@ -120,22 +160,10 @@ function wholePeriods({ from, to }, period) {
   return { from: period.around(from).time, to: period.around(to - 1).end };
 }
 
-/** Adds the increase from an earlier reading to the series' first one, which no statement sees, and merges the points of each period. */
-function addIncrease(series, earlier, period) {
-  const increase = series.first?.value - earlier?.value; // NaN if one is missing
-  if (!Number.isNaN(increase)) {
-    series.points.push({ ...period.around(series.first.time), mean: Math.max(increase, 0), count: 1, hasFallen: increase < 0 });
-  }
-  series.points = [...Map.groupBy(series.points, (point) => point.time).values()].map((parts) => {
-    const [sum, count] = ['mean', 'count'].map((key) => parts.reduce((total, part) => total + part[key], 0));
-    return { ...parts[0], mean: sum, min: sum, max: sum, last: sum, count, hasFallen: parts.some((part) => part.hasFallen) };
-  }).sort((a, b) => a.time - b.time);
-}
-
-/** Returns the time of the newest value, or NaN if there is none. */
-async function newestTime(layers) {
+/** Returns the time of the newest value, or NaN if there is none. With before, it ignores later values. */
+async function newestTime(layers, before) {
   for (const layer of layers) {
-    const [newest] = await layer.lastBefore();
+    const [newest] = await layer.lastBefore(before);
     if (newest) return newest.time;
   }
   return NaN;

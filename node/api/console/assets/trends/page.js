@@ -3,10 +3,13 @@
 // A control changes the view, and each change aborts the requests for the previous view, so that a late answer
 // is never shown. The charts load one after the other, and a live refresh starts only after the last has ended.
 
+import { historyDatabase } from '../alarms.js';
 import { isDisplay } from '../api.js';
-import { debounce, html, poll, refreshing, update } from '../dom.js';
+import { debounce, html, update } from '../dom.js';
 import * as format from '../format.js';
+import { keepLive } from '../live.js';
 import { note, notice } from '../widgets.js';
+import { parseLocalTime } from './localtime.js';
 import { Panel } from './panel.js';
 import { Picker } from './picker.js';
 import { listTables, naturalOrder, openSource, serverTime } from './source.js';
@@ -14,6 +17,7 @@ import { fixedRange, holdTimes, lastNight, parseView, recentRanges, tableKey, vi
 
 const minPauseMs = 2000;
 const maxPauseMs = 60000;
+const displayReturnMinutes = 2; // after the last input
 const resizeDelayMs = 500;
 const typingDelayMs = 600;
 const chartMarginPixels = 120; // the padding of a card, and the vertical axis
@@ -21,7 +25,9 @@ const minChartPixels = 200;
 
 export function trendsPage(root, signal) {
   let view = parseView(location.hash);
-  view.live ||= isDisplay(); // an unattended chart must not freeze
+  view.live ||= isDisplay() && Boolean(view.range.last); // an unattended chart must not freeze
+  let lastLiveRange; // the range to which a display returns
+  let returnTimer;
   let sources = new Map(); // of the selections that have been opened, by tableKey
   let range; // of the charts: that of view, with "now" resolved
   let interval; // the width of the charts' windows
@@ -32,10 +38,11 @@ export function trendsPage(root, signal) {
   const collapsed = view.fields.length > 0 && matchMedia('(max-width: 900px)').matches; // the lists are below the charts
   const picker = new Picker(signal, change, { collapsed, showCharts: () => column.scrollIntoView({ behavior: 'smooth' }) });
   const toolbar = rangeToolbar(change, () => range);
-  const message = html('div');
-  const charts = html('div.stack.charts');
+  const liveStatus = html('div.live-status', { role: 'status' });
+  const message = html('div', { tabindex: -1 });
+  const charts = html('div.stack.charts', { tabindex: -1 });
   const caption = html('div');
-  const column = html('div.stack', null, toolbar.element, message, charts, caption);
+  const column = html('div.stack', null, liveStatus, toolbar.element, message, charts, caption);
   const fittingInterval = () => windowFor(range, Math.max(column.clientWidth - chartMarginPixels, minChartPixels));
   const selections = () => {
     const chosen = [...view.others, view].filter((selection) => selection.table);
@@ -60,7 +67,8 @@ export function trendsPage(root, signal) {
   function change(differences) {
     if (signal.aborted) return; // a delayed input must not change the URL of another page
     const previous = view;
-    view = { ...view, ...differences };
+    const resumes = isDisplay() && differences.range?.last && differences.live === undefined;
+    view = { ...view, ...differences, ...(resumes && { live: true }) };
     if (viewHash(view) !== viewHash(previous)) history.pushState(null, '', viewHash(view)); // Back reloads the page from the URL
     show();
   }
@@ -75,8 +83,21 @@ export function trendsPage(root, signal) {
     for (const panel of panels.values()) panel.element.ariaBusy = true;
     // A refresh moves the charts by about one window.
     const pauseMs = () => Math.min(Math.max(interval?.ms ?? 0, minPauseMs), maxPauseMs);
-    if (view.live) poll(requestSignal, pauseMs, () => refreshing(charts, load(requestSignal)));
+    showPause();
+    if (view.live) keepLive(requestSignal, { content: charts, status: liveStatus, pauseMs }, load);
     else load(requestSignal);
+  }
+
+  /** Says that a display is not live, and makes it return. A person may have zoomed and walked away. */
+  function showPause() {
+    if (view.live) lastLiveRange = view.range;
+    const isPaused = isDisplay() && !view.live;
+    const range = view.range.last ? view.range : lastLiveRange ?? liveRange(view.range);
+    update(liveStatus, isPaused && notice('warn', html('b', null, 'Not live. '),
+      `This display returns to the last ${range.last} after ${displayReturnMinutes} minutes without input.`));
+
+    clearTimeout(returnTimer);
+    if (isPaused) returnTimer = setTimeout(() => change({ range, live: true }), displayReturnMinutes * 60000);
   }
 
   /** Shows the lists and the cards of the open sources. failures are the errors of the other sources. */
@@ -89,8 +110,10 @@ export function trendsPage(root, signal) {
     for (const [table, source] of sources) {
       for (const field of selectionOf(source).fields) panels.set(table + field, previous.get(table + field) ?? new Panel(source, field, actions));
     }
+    let hadFocus = false;
     for (const [key, panel] of previous) {
       if (panels.has(key)) continue;
+      hadFocus ||= panel.element.contains(document.activeElement);
       panel.close();
       panel.element.remove();
     }
@@ -99,6 +122,7 @@ export function trendsPage(root, signal) {
       selections().includes(example) && notice('info', 'This chart is an example. ', 'Choose a measurement to see your own.'),
       panels.size + failures.length === 0 && html('section.card.empty', null, nextStep(view, current)));
     caption.hidden = panels.size === 0;
+    if (hadFocus) (panels.size > 0 ? charts : message).focus({ preventScroll: true });
   }
 
   /** Opens or refreshes the sources, and returns the errors. A table that fails does not hide the others. */
@@ -116,6 +140,7 @@ export function trendsPage(root, signal) {
     return failures;
   }
 
+  /** Loads the charts. It returns the host's time, unless the host has not told it. */
   async function load(requestSignal) {
     let now;
     try {
@@ -133,14 +158,24 @@ export function trendsPage(root, signal) {
     toolbar.show(view);
     showPanels(failures);
     interval = fittingInterval();
-    update(caption, note(`Lines show the mean of each ${interval.label}, and shading the minimum and the maximum. `,
-      `A faint part holds the last value for up to ${view.hold}: it was unchanged, or its sender was down. `,
-      html('span.mouse', null, 'Drag over a chart to zoom.')));
     const hold = { sql: view.hold, ms: holdTimes.get(view.hold) };
     for (const panel of panels.values()) panel.setRange(range);
     for (const panel of panels.values()) {
-      if (!requestSignal.aborted) await panel.load(selectionOf(panel.source), { range, interval, hold, now }, requestSignal);
+      await panel.load(selectionOf(panel.source), { range, interval, hold, now }, requestSignal);
+      if (requestSignal.aborted) return;
+      showCaption();
     }
+    return now;
+  }
+
+  /** Describes the windows. A summary may be longer than the windows that fit the chart. */
+  function showCaption() {
+    const widths = [...new Set([...panels.values()].flatMap((panel) => panel.widths))].sort((a, b) => a - b);
+    const [finest = interval.label, ...coarser] = widths.map((ms) => (ms === interval.ms ? interval.label : format.elapsed(0, ms)));
+    update(caption, note(`Lines show the mean of each ${finest}`, coarser.length > 0 && ` (${coarser.join(' or ')} in summaries)`,
+      ', and shading the minimum and the maximum. ',
+      `A faint part holds the last value for up to ${view.hold}: it was unchanged, or its sender was down. `,
+      html('span.mouse', null, 'Drag over a chart to zoom.')));
   }
 
   root.append(html('div.workbench.trends', null, picker.element, column));
@@ -155,7 +190,8 @@ export function trendsPage(root, signal) {
 /** Returns a selection of the first field of the first measurement, or null. */
 async function findExample(signal) {
   try {
-    const [first] = (await listTables('', '', signal)).sort((a, b) => naturalOrder(a.table, b.table));
+    const tables = (await listTables('', '', signal)).filter(({ database }) => database !== historyDatabase);
+    const [first] = tables.sort((a, b) => naturalOrder(a.table, b.table));
     if (!first) return null;
     const { database, table } = first;
     const source = await openSource(database, table, signal);
@@ -196,8 +232,10 @@ function rangeToolbar(change, shownRange) {
   const hold = html('select', { 'aria-label': 'Hold time', onchange: () => change({ hold: hold.value }) },
     [...holdTimes.keys()].map((value) => html('option', { value }, value)));
   const problem = html('div', { role: 'status' });
+  let times = []; // of the inputs; in the hour that repeats when the clocks go back, their texts are ambiguous
   function applyInputs() {
-    const range = fixedRange(...inputs.map(({ value }) => Date.parse(value)));
+    const range = fixedRange(...inputs.map(({ value }, i) => parseLocalTime(value, times[i])));
+    if (range) times = [range.from, range.to];
     update(problem, !range && notice('warn', 'Enter a start that is before the end.'));
     setFixed(range);
   }
@@ -210,6 +248,7 @@ function rangeToolbar(change, shownRange) {
     hold.value = view.hold;
     const range = shownRange();
     if (!range || inputs.includes(document.activeElement)) return; // the user may be typing
+    times = [range.from, range.to];
     inputs[0].value = format.time(range.from).replace(' ', 'T');
     inputs[1].value = format.time(range.to).replace(' ', 'T');
     update(problem);

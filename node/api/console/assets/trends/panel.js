@@ -1,9 +1,10 @@
 // This module is the card of one field: its chart, its SQL and its download.
 
+import { download } from '../csv.js';
 import { html, update } from '../dom.js';
 import * as format from '../format.js';
-import { download } from '../result.js';
 import { note, notice } from '../widgets.js';
+import { asResult } from './export.js';
 import { loadAlarms, openLimitDialog } from './limits.js';
 import { loadLines } from './lines.js';
 import { Plot } from './plot.js';
@@ -22,6 +23,7 @@ export class Panel {
   #lifetime = new AbortController();
   #subtitle = html('span.muted');
   #message = html('div', null, note('Loading…'));
+  #guardNote = html('p.muted', { role: 'status' });
   #sql = html('div.statement', { hidden: true });
   #mode;
   #csvButton;
@@ -42,19 +44,25 @@ export class Panel {
     const onchange = () => actions.setMode(source, field, this.#mode.value);
     this.#mode = html('select', { 'aria-label': `Show: ${field}`, hidden: this.#kind !== 'number', onchange },
       html('option', { value: '' }, 'Value'), [...counters].map(([value, { label }]) => html('option', { value }, `Increase ${label}`)));
-    this.#csvButton = this.#button('CSV', () => download(asResult(this.#chart, this.#kind), `${field}.csv`), 'Download the windows of this chart');
+    const save = () => update(this.#guardNote, download(asResult(this.#chart, this.#kind), `${field}.csv`) || null);
+    this.#csvButton = this.#button('CSV', save, 'Download the windows of this chart');
     const setLimit = () => openLimitDialog(source, field, this.#filters, this.#lifetime.signal, actions.reload);
     this.#limitButton = this.#button('Limit', setLimit, 'Raise an alarm when the value passes a limit');
     const remove = html('button', { 'aria-label': `Remove: ${field}`, title: 'Remove this chart', onclick: () => actions.remove(source, field) }, '×');
-    this.element = html('section.card.panel', null,
+    this.element = html('section.card.panel', { tabindex: -1 },
       html('div.row', null, html('h2', null, field), this.#subtitle,
         html('div.row.actions', null, this.#mode, this.#limitButton, sqlButton, this.#csvButton, remove)),
-      this.#sql, this.#plot.element, this.#message);
+      this.#sql, this.#plot.element, this.#message, this.#guardNote);
     this.#showChart(undefined);
   }
 
   #button(text, onclick, title) {
     return html('button', { 'aria-label': `${text}: ${this.#field}`, onclick, title }, text);
+  }
+
+  /** Returns the lengths of the windows that the chart shows, in milliseconds. */
+  get widths() {
+    return this.#chart?.widths ?? [];
   }
 
   close() {
@@ -95,9 +103,10 @@ export class Panel {
         alarms.isPartial && note('Only active alarms are shaded. Past ones need READ on alarm_log.'),
         chart.truncated && notice('info', `More than ${maxLines} series match, and only ${maxLines} are drawn. Choose tag values to see the others.`),
         lines.some((line) => line.approximate) && notice('info', 'There are too many values to show each state. Zoom in for that.'),
-        chart.fallen.length > 0 && fallenNotice(chart.fallen),
-        !hasValues && this.#noValues(chart.newest),
-        hasValues && lines.length === 0 && note('An increase needs two values that do not decrease. Choose a longer range.'));
+        chart.falls.length > 0 && fallNotice(chart.falls),
+        chart.lacksGrant && notice('info', 'Older values need a grant that this account lacks. ', 'An administrator can give it.'),
+        !hasValues && this.#noValues(chart),
+        hasValues && lines.length === 0 && note('An increase needs two readings that do not fall. A 0 counts only after a reset.'));
     } catch (error) {
       if (!signal.aborted) this.fail(error);
     }
@@ -107,7 +116,10 @@ export class Panel {
   fail(error) {
     this.#showChart(undefined);
     this.#subtitle.textContent = '';
-    update(this.#message, notice('bad', 'Cannot load the chart: ', error.message));
+    update(this.#message, error.unsupported
+      ? notice('warn', html('b', null, 'This chart returns when the upgrade is finished. '),
+        'It needs the new version on every data host. Values and Query work meanwhile. See tnode help operate/upgrade.')
+      : notice('bad', 'Cannot load the chart: ', error.message));
   }
 
   #showChart(chart) {
@@ -118,9 +130,10 @@ export class Panel {
     this.element.ariaBusy = false;
   }
 
-  #noValues(newest) {
-    if (Number.isNaN(newest)) return note('There is no value at any time. Check the chosen tag values.');
-    return html('div.row', null, note(`Nothing arrived in this range. The newest value is from ${format.time(newest)}.`),
+  #noValues({ newest, lacksGrant }) {
+    if (Number.isNaN(newest)) return !lacksGrant && note('There is no value at any time. Check the chosen tag values.');
+    const cause = lacksGrant ? 'This account can read nothing in this range.' : 'Nothing arrived in this range.';
+    return html('div.row', null, note(`${cause} The newest value is from ${format.time(newest)}.`),
       html('button', { 'data-time': newest, onclick: () => this.#actions.reveal(newest) }, 'Show it'));
   }
 }
@@ -133,34 +146,13 @@ function summaryNotice({ layer: { source, functions, windowMs, kind }, until }) 
     kind === 'text' ? 'Briefer states are missing.' : !functions.includes('HELD_AVG') && 'They do not record how long each value lasted.');
 }
 
-function fallenNotice(times) {
-  const bars = [...new Set(times)].sort((a, b) => b - a).map((time) => format.time(time));
-  return notice('info', `The counter fell in the bars of ${format.list(bars, 2)}. `,
-    'After a reset, they lack one step.');
+function fallNotice(times) {
+  const newest = times.toSorted((a, b) => b - a).map((time) => format.time(time));
+  return notice('info', `The counter fell ${times.length === 1 ? 'once' : `${times.length} times`}, at ${format.list(newest, 2)}. `,
+    'What it counted between such a reading and the one before is unknown, and is left out.');
 }
 
 function openInQuery({ target }) {
   sessionStorage.statement = target.previousSibling.textContent;
   location.hash = '#query';
-}
-
-/** Formats a time as RFC 3339 in the zone of the browser. */
-function timestamp(time) {
-  const offsetMs = -60000 * new Date(time).getTimezoneOffset();
-  const offset = (offsetMs < 0 ? '-' : '+') + new Date(Math.abs(offsetMs)).toISOString().slice(11, 16);
-  return new Date(time + offsetMs).toISOString().replace('Z', offset);
-}
-
-/** Returns the points of a chart in the form of a REST response. */
-function asResult({ lines, tags, counter }, kind) {
-  let columns = { mean: 'mean', min: 'minimum', max: 'maximum', count: 'samples', last: 'latest' };
-  if (kind === 'text') columns = { last: 'latest' };
-  if (counter?.period) columns = { mean: 'increase' };
-  const valueColumns = Object.values(columns).map((name) => [name, kind === 'text' ? 'VARCHAR' : 'DOUBLE']);
-  return {
-    column_meta: [['time', 'TIMESTAMP'], ...valueColumns, ...['tbname', ...tags].map((name) => [name, 'VARCHAR'])],
-    data: lines.flatMap((line) => line.points.map((point) => [
-      timestamp(point.time), ...Object.keys(columns).map((key) => point[key]), line.table, ...tags.map((name) => line.tags.get(name) ?? null),
-    ])),
-  };
 }

@@ -183,7 +183,11 @@ export class Plot {
     line.digits ??= legendFormat(line.segments);
     const value = hasCursor ? segment.mean : segment.last;
     const [text, min, max] = withPrefix([value, segment.min, segment.max], line.digits);
-    if (hasCursor && min !== max) return `${text} (${min} to ${max})`;
+    const [low, high] = Object.entries({ min, max }).map(([role, extreme]) => (segment.standIns?.includes(role) ? '?' : extreme));
+    if (hasCursor && min !== max) return `${text} (${low} to ${high})`;
+    if (Math.abs(value) > Number.MAX_SAFE_INTEGER) { // the number has lost its last digits
+      return segment.exactLast && value === segment.last ? line.digits.format(BigInt(segment.exactLast)) : text;
+    }
     return Math.abs(value) < 1 ? text : line.digits.format(value); // a meter reading keeps all its digits
   }
 

@@ -5,6 +5,8 @@
 //
 // A point is a window with a mean: {time, end, mean, min, max, last, count}. A segment is a point with values, or the time
 // between two, whose count is 0. A held segment also has heldSince. Booleans are 0 and 1.
+// exactLast is last as a text, if it is an integer that a number cannot hold. standIns lists those of min, max and last that
+// are unknown. They have a value for drawing, which must not be printed.
 
 const gapFactor = 1.5;
 const minRegularValues = 5;
@@ -58,21 +60,21 @@ export function segmentsOf({ points: all, first, prior, samplingMs }, range, hol
   const usualMs = Math.max(median(distances(raw)) / median(raw.map((point) => point.count)), samplingMs ?? 0);
   const confirmedMs = samplingMs !== undefined || !holds ? gapFactor * usualMs : 0;
   const segments = [];
-  function hold(value, since, next = range.to) {
+  function hold({ last: value, exactLast }, since, next = range.to) {
     const until = holds ? Math.min(next, since + holdMs) : next;
     const time = Math.max(since, range.from);
     if (until <= time) return;
-    const segment = { time, end: until, mean: value, min: value, max: value, last: value, count: 0 };
+    const segment = { time, end: until, mean: value, min: value, max: value, last: value, exactLast, count: 0 };
     if (until - since <= confirmedMs) segments.push(segment);
     else if (holds) segments.push({ ...segment, heldSince: since });
   }
-  if (prior && holds) hold(prior.value, prior.time, points[0]?.time);
+  if (prior && holds) hold({ last: prior.value }, prior.time, points[0]?.time);
   points.forEach((point, i) => {
     const next = points[i + 1]?.time;
     const end = Math.min(point.end, next ?? Math.max(range.to, point.time + 1));
     const time = i === 0 && !prior ? Math.max(point.time, first?.time ?? 0) : point.time; // a new series begins within a window
     segments.push({ ...point, time, end });
-    hold(point.last, end, next);
+    hold(point, end, next);
   });
   return segments;
 }

@@ -4,6 +4,7 @@
 // Names and values may come from a link. Each one enters a statement through quoteName or quoteString.
 
 import { execute, query, quoteName, quoteString } from '../api.js';
+import { exactWords, isExactMatch } from '../search.js';
 
 export const maxListed = 100;
 export const maxLines = 12;
@@ -23,6 +24,8 @@ const generatedName = /t_[0-9a-f]{32}$/; // of a collector's child table, or of 
 const remoteWriteTable = /^metrics(__remote_write)?$/;
 const placeholderTag = '_tag_null'; // of a measurement without tags
 const metricLabel = '__name__';
+const bitsColumn = 'bits'; // of remote write; it has the samples that are no finite number
+const specialSamples = new Map([['9218868437227405312', '+Inf'], ['18442240474082181120', '-Inf'], ['9218868437227405314', 'stale']]);
 const counterSuffix = /_(total|count|sum|bucket)$/;
 
 /** Compares texts so that pump2 precedes pump10. */
@@ -45,11 +48,14 @@ export function where(...conditions) {
 }
 
 /**
- * Returns the conditions that a text contains each word of search. LIKE cannot escape a backslash, and it ignores
- * the case of letters outside ASCII only in an NCHAR.
+ * Returns the condition that a text is word, between the patterns before and after. LIKE cannot escape a backslash, and
+ * it ignores the case of letters outside ASCII only in an NCHAR.
  */
-const contains = (text, search) => searchWords(search).map((word) =>
-  `CAST(${text} AS NCHAR(1024)) LIKE ${quoteString(`%${word.replace(/[%_]/g, '\\$&').replace(/\\(?![%_])/g, '_')}%`)}`);
+const like = (text, before, word, after) =>
+  `CAST(${text} AS NCHAR(1024)) LIKE ${quoteString(before + word.replace(/[%_]/g, '\\$&').replace(/\\(?![%_])/g, '_') + after)}`;
+
+/** Returns the conditions that a text contains each word of search. */
+const contains = (text, search) => searchWords(search).map((word) => like(text, '%', word, '%'));
 
 /** Returns the host's time in Unix milliseconds. The browser's clock may be wrong. */
 export const serverTime = async (signal) => Date.parse((await firstColumn('SELECT NOW', signal))[0]);
@@ -58,12 +64,13 @@ export const listDatabases = async (signal) => (await firstColumn('SHOW DATABASE
 
 /**
  * Returns more than limit tables as {database, table, mayHoldMetrics}, or all that match. An empty database means all.
+ * A search returns the shortest names, so that it finds pump1 among pump10 to pump199.
  * Child tables are listed only if nothing else matches: there may be millions, but an account may have a grant on just one.
  */
 export async function listTables(database, search, signal, limit = maxListed) {
   const list = (view, name, ...conditions) => rows(`SELECT db_name, ${name} FROM information_schema.${view}
     ${where(database && `db_name = ${quoteString(database)}`, contains(`CONCAT(db_name, '.', ${name})`, search), conditions)}
-    LIMIT ${limit + 1}`, signal);
+    ${search && `ORDER BY LENGTH(${name})`} LIMIT ${limit + 1}`, signal);
   const superTables = await list('ins_stables', 'stable_name');
   let found = [...superTables, ...await list('ins_tables', 'table_name', 'stable_name IS NULL')];
   if (found.length === 0) found = await list('ins_tables', 'table_name');
@@ -93,12 +100,14 @@ class Source {
   fieldNoun = 'field';
   holdsValues = true; // a series may be sent only when it changes
   isSummary; // the table is the target of a stream
+  hasHiddenSummaries; // at the last call of summaries, the account could not read the target of a stream
   tagColumns; // as SQL
   schema; // a text that changes when the columns change
   #columns; // the names of all columns that are not tags
   #summaries; // the last result of summaries, as {found, expiry}
   #fields; // the type of each field, by name
   #tags; // the type of each tag, by name
+  #hasBits;
   #jsonTag; // as SQL; a JSON tag is the only tag, and its keys count as tags
 
   constructor(database, table, columns) {
@@ -120,7 +129,9 @@ class Source {
     this.time = quoteName(columns[0].name);
     this.#columns = columns.filter((c) => !c.isTag).map((c) => c.name);
     this.isSummary = this.#columns.includes('_n') && this.#columns.includes('_end');
-    const isHidden = (c) => this.isSummary && bookkeepingName.test(c.name);
+    const isBits = (c) => c.name === bitsColumn && c.type === 'BIGINT UNSIGNED' && Boolean(json) && remoteWriteTable.test(this.table);
+    const isHidden = (c) => (this.isSummary && bookkeepingName.test(c.name)) || isBits(c);
+    this.#hasBits = columns.some(isBits);
     this.#fields = types(columns.filter((c) => !c.isTag && valueType.test(c.type) && !isHidden(c)));
     this.#tags = types(columns.filter((c) => c.isTag && !binaryType.test(c.type)));
     this.#jsonTag = json && quoteName(json.name);
@@ -130,7 +141,9 @@ class Source {
   /** Returns the streams that summarize this table as {target, outputs}: a source, and its rows of SHOW SUMMARIES. */
   async summaries(signal) {
     if (performance.now() < this.#summaries?.expiry) return this.#summaries.found;
-    const listed = await query(`SHOW SUMMARIES FROM ${this.from}`, withTimeout(signal));
+    const all = await query(`SHOW SUMMARIES FROM ${this.from}`, withTimeout(signal));
+    const listed = all.filter((row) => row.target_table !== null);
+    this.hasHiddenSummaries = listed.length < all.length;
     const found = [];
     for (const [from, outputs] of Map.groupBy(listed, (row) => qualified(row.target_database, row.target_table))) {
       try { // The stream may not have created its table or a column yet.
@@ -142,6 +155,18 @@ class Source {
     }
     this.#summaries = { found, expiry: performance.now() + summariesTtlMs };
     return found;
+  }
+
+  /** Returns the length of the newest window if this is a summary, and otherwise 0. */
+  async windowMs(signal) {
+    if (!this.isSummary) return 0;
+    const [[end, start] = []] = await rows(`SELECT LAST(\`_end\`), ${this.time} FROM ${this.from}`, signal);
+    return Date.parse(end) - Date.parse(start) || 0;
+  }
+
+  /** Reports whether a column holds values that a chart can show. */
+  hasField(column) {
+    return this.#fields.has(column);
   }
 
   /** Returns the column with a function of another, such as flow__max, if this is a summary that has it, or else that other one. */
@@ -205,10 +230,15 @@ class Source {
     const items = ['tbname', ...this.tagColumns].join(', ');
     const found = await rows(`SELECT TAGS ${items} FROM ${this.from} ${where(this.tagCondition('tbname', tables))}`, signal);
     const series = found.map(([, ...values]) => ({ tags: this.tagsOf(values) }));
-    const common = series.flatMap(identifyingTags).filter((name) => series.every(({ tags }) => tags.has(name)));
+    const common = series.flatMap(({ tags }) => this.identifyingTags(tags)).filter((name) => series.every(({ tags }) => tags.has(name)));
 
     const readable = new Map(common.map((name) => [name, [...new Set(series.map(({ tags }) => tags.get(name)))]]));
     return new Map([...readable, ...[...filters].filter(([name]) => name !== 'tbname')]);
+  }
+
+  /** Returns the names of the tags that tell a series from the others of its field. */
+  identifyingTags(tags) {
+    return [...tags.keys()];
   }
 
   /** Returns the tags of the fields. The name of a child table counts as the tag tbname. */
@@ -285,21 +315,34 @@ class Source {
   }
 
   /**
-   * Returns up to limit newest values as {source, child, field, filters, label, time, value}. Each of the words, which are in
-   * lower case, occurs in the name of the table, of the field or of the series.
+   * Returns up to limit newest values as {source, child, column, field, filters, label, time, value, isExact}. Each of the words,
+   * which are in lower case, occurs in the name of the table, of the field or of the series. onlyExact omits the other matches.
    */
-  async currentValues(words, limit, signal) {
-    const remainder = (field) => words.filter((word) => !`${this.database}.${this.table} ${field}`.toLowerCase().includes(word)).join(' ');
+  async currentValues(words, onlyExact, limit, signal) {
+    const whole = onlyExact ? exactWords(words) : [];
+    const isInName = (word, column) => (whole.includes(word)
+      ? isExactMatch([word], this.#names(column))
+      : `${this.database}.${this.table} ${column}`.toLowerCase().includes(word));
+    const remainder = (column) => words.filter((word) => !isInName(word, column)).map((word) => this.seriesWord(word, column)).join(' ');
+
     const values = [];
     for (const [search, matching] of Map.groupBy(this.#fields.keys(), remainder)) {
-      const conditions = searchWords(search).map((word) => this.#seriesContains(word));
+      const isWhole = (word) => whole.some((original) => this.seriesWord(original, matching[0]) === word);
+      const conditions = searchWords(search).map((word) => this.#seriesHas(word, isWhole(word)));
       const perStatement = this.#fieldsPerStatement(conditions.length);
       const fields = matching.length > perStatement ? await this.#presentFields(matching, conditions, signal) : matching;
       while (fields.length > 0 && values.length < limit) {
         values.push(...await this.#valuesOf(fields.splice(0, perStatement), conditions, limit - values.length, signal));
       }
     }
-    return values.sort((a, b) => naturalOrder(a.label, b.label));
+    return values.map((last) => this.#currentValue(last, words)).sort((a, b) => naturalOrder(a.label, b.label));
+  }
+
+  #names = (field) => [this.database, this.table, `${this.database}.${this.table}`, field];
+
+  /** Returns what the series of a column must have to match a word of a search. */
+  seriesWord(word) {
+    return word;
   }
 
   /** Returns how many fields #valuesOf can read at once, if it searches the series for this many words. */
@@ -319,6 +362,7 @@ class Source {
 
   /** Reads up to limit current values in one statement. Each type has its own column, so that UNION converts no value. */
   async #valuesOf(fields, conditions, limit, signal) {
+    if (this.#hasBits && fields.join() === 'v') return this.#samplesOf(conditions, limit, signal);
     const types = [...new Set(fields.map((field) => this.#fields.get(field)))];
     const branches = fields.map((field, i) => {
       const byType = types.map((type) => (type === this.#fields.get(field) ? `LAST(${quoteName(field)})` : 'NULL'));
@@ -327,26 +371,39 @@ class Source {
     const found = await rows(`SELECT * FROM (${branches.join(' UNION ALL ')}) LIMIT ${limit}`, signal);
     return found.map(([i, ...rest]) => {
       const value = rest[types.indexOf(this.#fields.get(fields[i]))];
-      return this.#currentValue(fields[i], this.#lastValue(value, rest.slice(types.length)));
+      return { ...this.#lastValue(value, rest.slice(types.length)), column: fields[i] };
     });
   }
 
-  /** Returns the condition that the label of #currentValue contains a word. */
-  #seriesContains(word) {
-    const text = (tag) => `CAST(${tag} AS NCHAR(1024))`;
-    const pairs = this.#jsonTag
-      ? [`REPLACE(REPLACE(${text(this.#jsonTag)}, '":', '='), '"', '')`]
-      : [...this.#tags.keys()].map((name) => `CONCAT(${quoteString(`${name}=`)}, ${text(quoteName(name))})`);
-    const inName = `tbname NMATCH ${quoteString(generatedName.source)} AND ${contains('tbname', word)}`;
-    return anyOf([inName, ...pairs.flatMap((pair) => contains(pair, word))]);
+  /** Is #valuesOf for remote write. The newest sample may be no number, and the last number is then out of date. */
+  async #samplesOf(conditions, limit, signal) {
+    const items = [...['`v`', quoteName(bitsColumn), this.time].map((column) => `LAST_ROW(${column})`), 'tbname', ...this.tagColumns];
+    const found = await rows(`SELECT ${items.join(', ')} FROM ${this.from} ${where(conditions)} PARTITION BY tbname SLIMIT ${limit}`, signal);
+    return found.map(([value, bits, ...series]) => ({ ...this.#lastValue(value ?? specialSamples.get(bits) ?? 'NaN', series), column: 'v' }));
   }
 
-  #currentValue(column, { table, tags, time, value }) {
-    const shown = identifyingTags({ tags });
+  /** Returns the condition that the label of #currentValue has a word. If it is whole, it is the table, a tag's value or tag=value. */
+  #seriesHas(word, isWhole) {
+    const text = (tag) => `CAST(${tag} AS NCHAR(1024))`;
+    const matches = (name, before, after) => (isWhole ? like(name, before, word, after) : like(name, '%', word, '%'));
+    const inName = `tbname NMATCH ${quoteString(generatedName.source)} AND ${matches('tbname', '', '')}`;
+    if (this.#jsonTag) {
+      const pairs = `REPLACE(REPLACE(REPLACE(REPLACE(${text(this.#jsonTag)}, '":', '='), '{"', ','), '"', ''), '}', ',')`;
+      return anyOf([inName, matches(pairs, word.includes('=') ? '%,' : '%=', ',%')]);
+    }
+    const pairs = [...this.#tags.keys()].map((name) => `CONCAT(${quoteString(`${name}=`)}, ${text(quoteName(name))})`);
+    return anyOf([inName, ...pairs.map((pair) => matches(pair, word.includes('=') ? '' : '%=', ''))]);
+  }
+
+  #currentValue({ column, table, tags, time, value }, words) {
+    const field = this.fieldOf(column, tags);
+    const shown = this.identifyingTags(tags);
     const isNamed = table !== this.table && !generatedName.test(table);
-    const label = [isNamed && table, ...shown.map((name) => `${name}=${tags.get(name)}`)].filter(Boolean).join(', ');
+    const pairs = shown.map((name) => `${name}=${tags.get(name)}`);
+    const label = [isNamed && table, ...pairs].filter(Boolean).join(', ');
     const filters = isNamed ? [['tbname', [table]]] : shown.map((name) => [name, [tags.get(name)]]);
-    return { source: this, child: table, field: this.fieldOf(column, tags), filters, label, time, value };
+    const isExact = isExactMatch(words, [...this.#names(field), table, ...pairs, ...tags.values()]);
+    return { source: this, child: table, column, field, filters, label, time, value, isExact };
   }
 
   /** Returns the field that a column holds in a series with these tags. */
@@ -361,7 +418,10 @@ class Source {
   }
 }
 
-/** The table of Prometheus remote write. Its metrics differ in their labels. */
+/**
+ * The table of Prometheus remote write, or its summary. Its metrics differ in their labels. In a summary, the field
+ * load1__max is the column v__max of the metric load1.
+ */
 class MetricSource extends Source {
   fieldNoun = 'metric';
   holdsValues = false; // a series without new samples has ended
@@ -375,16 +435,32 @@ class MetricSource extends Source {
     return counterSuffix.test(metric);
   }
 
-  column() {
-    return 'v';
+  /** Returns the suffix of a field that names a function of a summary, or an empty text. */
+  #suffix(field) {
+    const [suffix] = field.match(/__[a-z]+$/) ?? [];
+    return suffix && this.hasField(`v${suffix}`) ? suffix : '';
+  }
+
+  #metric = (field) => field.slice(0, field.length - this.#suffix(field).length);
+
+  column(field) {
+    return `v${this.#suffix(field)}`;
   }
 
   fieldOf(column, tags) {
-    return column === 'v' ? tags.get(metricLabel) : column;
+    return column === this.column(column) ? tags.get(metricLabel) + this.#suffix(column) : column;
   }
 
-  fieldCondition(metrics) {
-    return metrics.length > 0 && this.tagCondition(metricLabel, metrics);
+  seriesWord(word, column) {
+    return this.column(word) === column ? this.#metric(word) : word;
+  }
+
+  identifyingTags(tags) {
+    return [...tags.keys()].filter((name) => name !== metricLabel);
+  }
+
+  fieldCondition(fields) {
+    return fields.length > 0 && this.tagCondition(metricLabel, fields.map(this.#metric));
   }
 
   jsonLiterals(text) {
@@ -419,10 +495,8 @@ function differingTags(series) {
   return [...names].filter((name) => series.some((s) => s.tags.get(name) !== series[0].tags.get(name)));
 }
 
-const identifyingTags = ({ tags }) => [...tags.keys()].filter((name) => name !== metricLabel);
-
 /** Returns the names of the tags that the legend shows for these series. */
-export const labelTags = (series) => (series.length === 1 ? identifyingTags(series[0]) : differingTags(series));
+export const labelTags = (source, series) => (series.length === 1 ? source.identifyingTags(series[0].tags) : differingTags(series));
 
 /** Labels each series with some of its tags, and sorts them. The table's name is added only if the tags are ambiguous. */
 export function labelled(series, names) {

@@ -5,7 +5,7 @@
 // A selection is a table with its chosen fields and tags. The view itself is the selection that the lists edit. It has
 // further ones in others, whose parameters start with their number.
 //
-// A fixed range has from and to instead of last. A link is untrusted input: this module limits its lists and
+// A fixed range has from and to instead of last, and is never live. A link is untrusted input: this module limits its lists and
 // turns its times into numbers, and source.js quotes its names and values.
 
 export const maxFields = 8; // of all selections together
@@ -109,12 +109,13 @@ export function parseView(hash) {
     if (isNew && other.fields.length > 0) selections.push(other);
   }
   const last = recentRanges.has(params.get('last')) ? params.get('last') : defaultRange;
+  const fixed = fixedRange(Date.parse(params.get('from')), Date.parse(params.get('to')));
   return {
     ...selections[0],
     others: selections.slice(1),
-    range: fixedRange(Date.parse(params.get('from')), Date.parse(params.get('to'))) ?? { last },
+    range: fixed ?? { last },
     hold: holdTimes.has(params.get('hold')) ? params.get('hold') : defaultHold,
-    live: params.has('live'),
+    live: params.has('live') && !fixed,
   };
 }
 

@@ -1,0 +1,33 @@
+// This module has the decisions of the dialog that sets a limit.
+
+export const maxNameLength = 64;
+
+/**
+ * Returns a name for an alarm that no other has.
+ *
+ * @param {string[]} parts the table, the field and the chosen values of the tags
+ * @param {string[]} taken
+ * @returns {string}
+ */
+export function freeName(parts, taken) {
+  const base = parts.join('_').toLowerCase().replace(/\W+/g, '_');
+  for (let n = 1; ; n++) {
+    const suffix = n === 1 ? '' : `_${n}`;
+    const name = base.slice(0, maxNameLength - suffix.length) + suffix;
+    if (!taken.includes(name)) return name;
+  }
+}
+
+/**
+ * Returns why an alarm cannot clear at until, or an empty text. A number that is not yet entered is NaN.
+ *
+ * @param {string} side ">" or "<"
+ * @param {number} limit
+ * @param {number} until
+ * @returns {string}
+ */
+export function clearingProblem(side, limit, until) {
+  if (side === '>' && until > limit) return `An alarm above ${limit} clears when the value falls. Enter at most ${limit}.`;
+  if (side === '<' && until < limit) return `An alarm below ${limit} clears when the value rises. Enter at least ${limit}.`;
+  return '';
+}

@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict';
+import test from 'node:test';
+
+import { asResult } from '../../../node/api/console/assets/trends/export.js';
+import { parseLocalTime } from '../../../node/api/console/assets/trends/localtime.js';
+import { clearingProblem, freeName } from '../../../node/api/console/assets/trends/rule.js';
+import { bridge, findFalls, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
+import { parseView } from '../../../node/api/console/assets/trends/view.js';
+
+process.env.TZ = 'Europe/Berlin';
+
+test('a 0 is a reset only if the counter starts again', () => {
+  for (const [readings, falls, zeros] of [
+    [[5658, 0, 13, 27], [1], [1, 1]],
+    [[5658, 0, 0, 0, 13], [1], [1, 3]],
+    [[5658, 0, 5658], [], []],
+    [[5658, 0, 5670, 3, 0, 1], [3, 4], [4, 4]],
+    [[0, 5658, 0], [], []],
+  ]) {
+    const steps = readings.slice(1).map((reading, i) => ({ start: i, end: i + 1, reading, change: reading - readings[i] }));
+    const found = findFalls(steps.filter(({ reading, change }) => change < 0 || (change > 0 && change === reading)));
+    assert.deepEqual([found.falls.map(({ end }) => end), found.zeros], [falls, zeros], String(readings));
+  }
+});
+
+test('a rate counts only the known time, and its extremes are those of steps', () => {
+  // The readings are 10 at 5 s, 20 at 15 s, 2 at 17 s, and 14 at 23 s.
+  const windows = [5, 11, 6].map((increase, i) => ({ time: i * 10000, end: (i + 1) * 10000, increase, count: 1 }));
+  const points = ratePoints(windows, {
+    range: { from: 0, to: 30000 },
+    readings: { from: 5000, to: 23000 },
+    falls: [{ from: 15000, to: 17000 }],
+    rates: [{ from: 5000, to: 15000, min: 1, max: 1, last: 1 }, { from: 17000, to: 23000, min: 2, max: 2, last: 2 }],
+  });
+  assert.deepEqual(points.map(({ time, end, mean, min, max }) => [time, end, mean, min, max]),
+    [[5000, 10000, 1, 1, 1], [10000, 20000, 11 / 8, 1, 2], [20000, 23000, 2, 2, 2]]);
+});
+
+test('the step between two layers is spread over its bars within the range', () => {
+  const period = { around: (time) => ({ time: time - (time % 10), end: time - (time % 10) + 10 }) };
+  const bars = bridge({ time: 5, value: 100 }, { time: 35, value: 160 }, { from: 10, to: 50 }, period);
+  const merged = mergeBars([...bars, { time: 30, end: 40, mean: 7, count: 1 }]);
+  assert.deepEqual(merged.map(({ time, mean }) => [time, mean]), [[10, 20], [20, 20], [30, 17]]);
+});
+
+test('the file of a text begins with the state that is held', () => {
+  const rows = (line) => asResult({ lines: [{ table: 't', ...line }], tags: [], range: { from: 1000 } }, 'text').data
+    .map(([time, state]) => [Date.parse(time), state]);
+  const changeAt = (time, window) => ({ held: 'auto', first: { time }, points: [{ time: window, last: 'fault' }] });
+  assert.deepEqual(rows({ held: 'auto', points: [] }), [[1000, 'auto']]);
+  assert.deepEqual(rows(changeAt(5500, 5000)), [[1000, 'auto'], [5000, 'fault']]);
+  assert.deepEqual(rows(changeAt(1500, 0)), [[1000, 'auto'], [1500, 'fault']]);
+  assert.deepEqual(rows(changeAt(1000, 1000)), [[1000, 'fault']]);
+});
+
+test('a time in the repeated hour stays on its side of the change', () => {
+  for (const [text, shown, want] of [
+    ['2025-10-26T02:30', '2025-10-26T00:30:00.250Z', '2025-10-26T00:30:00.250Z'],
+    ['2025-10-26T02:30', '2025-10-26T01:30:00.250Z', '2025-10-26T01:30:00.250Z'],
+    ['2025-10-26T02:10', '2025-10-26T01:30:00.000Z', '2025-10-26T01:10:00.000Z'],
+    ['2025-10-26T01:10', '2025-10-26T01:30:00.000Z', '2025-10-25T23:10:00.000Z'],
+    ['2025-10-26T02:10', '2025-12-01T00:00:00.000Z', '2025-10-26T00:10:00.000Z'],
+    ['2025-03-30T01:30', '2025-03-30T05:00:00.000Z', '2025-03-30T00:30:00.000Z'],
+  ]) assert.equal(new Date(parseLocalTime(text, Date.parse(shown))).toISOString(), want, `${text} after ${shown}`);
+  assert.ok(Number.isNaN(parseLocalTime('', 0)));
+});
+
+test('a proposed name is free and not too long', () => {
+  assert.equal(freeName(['Boilers', 'temp', 'no. 2'], []), 'boilers_temp_no_2');
+  assert.equal(freeName(['a', 'b'], ['a_b', 'a_b_2']), 'a_b_3');
+  assert.equal(freeName(['x'.repeat(70)], ['x'.repeat(64)]), `${'x'.repeat(62)}_2`);
+});
+
+test('an alarm clears on the safe side of its limit', () => {
+  const isRefused = (side) => [70, 80, 90, NaN].map((until) => clearingProblem(side, 80, until) !== '');
+  assert.deepEqual(isRefused('>'), [false, false, true, false]);
+  assert.deepEqual(isRefused('<'), [true, false, false, false]);
+});
+
+test('a fixed range is never live', () => {
+  assert.equal(parseView('#trends?from=2026-01-01&to=2026-01-02&live=1').live, false);
+  assert.equal(parseView('#trends?last=5m&live=1').live, true);
+});

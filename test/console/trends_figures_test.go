@@ -1,0 +1,130 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-rod/rod/lib/proto"
+
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// This file has cases of TestTrendsDetails.
+
+// A pump is sampled at second 20, so each window of 30 s begins with a held value.
+func testSamplesBetweenWindows(t *testing.T, c *programs.Cluster, p tab) {
+	start := time.Now().Truncate(day).Add(-day)
+	flow := func(minute int) string { return []string{"308", "0", "77.7"}[(minute+3)%3] }
+	var lines strings.Builder
+	for minute := -1; minute < 210; minute++ {
+		fmt.Fprintf(&lines, "well flow=%s %d\n", flow(minute), start.Add(time.Duration(60*minute+20)*time.Second).UnixMilli())
+	}
+	writeLines(t, c, "plant", lines.String())
+
+	p.followRange(start, 210*time.Minute, "table", "well", "field", "flow")
+	p.expect("main", "each 30 s")
+	expect.Equal(t, p.csvColumn("flow", "minimum"), slices.Repeat([]string{"77.7", "308", "0", "0", "0", "77.7"}, 70))
+	expect.Equal(t, p.csvColumn("flow", "maximum"), slices.Repeat([]string{"308", "308", "308", "0", "77.7", "77.7"}, 70))
+}
+
+func testExactValues(t *testing.T, c *programs.Cluster, p tab) {
+	ahead := time.Now().Add(time.Hour)
+	writeLines(t, c, "plant", fmt.Sprintf("odd serial=9007199254740993i,remark=\"=1+1\"\nodd early=42 %d", ahead.UnixMilli()))
+	p.followRange(ahead.Add(-2*time.Hour), 3*time.Hour, "table", "odd", "field", "serial", "field", "early", "field", "remark")
+	p.expect(".u-legend", "9,007,199,254,740,993")
+	expect.Equal(t, p.csvColumn("serial", "latest")[0], "9007199254740993")
+	expect.Equal(t, p.csvColumn("early", "minimum"), []string{"42"}, "the value of a sender whose clock is ahead")
+	expect.Equal(t, p.csvColumn("remark", "latest"), []string{"'=1+1"})
+	p.expect(".panel:last-child", "1 text has an apostrophe")
+}
+
+func testChartOfQuery(t *testing.T, c *programs.Cluster, p tab) {
+	programs.Query(t, c.Client, "CREATE TABLE plant.press (ts TIMESTAMP, strokes BIGINT, busy BOOL)")
+	programs.Query(t, c.Client, "INSERT INTO plant.press VALUES (NOW - 3m, 1, true) (NOW - 2m, 2, false) (NOW - 1m, 9007199254740993, true)")
+	p.press("Query")
+	p.run("SELECT * FROM plant.press")
+	p.press("Chart")
+	p.expect(".u-legend", "9007199254740993")
+	expect.Equal(t, strings.TrimSpace(p.text(".u-series:not(:first-child) .u-label")), "strokes")
+	p.capture("query-chart-exact")
+}
+
+func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {
+	writeLines(t, c, "plant", "vats,vat=1 heat=60\nvats,vat=2 heat=70")
+	fill := func(name, value string) {
+		p.MustElement("dialog [name=" + name + "]").MustSelectAllText().MustInput(value)
+	}
+	for _, vat := range []string{"1", "2"} {
+		p.follow("db", "plant", "table", "vats", "field", "heat", "tag.vat", vat)
+		p.press("Limit: heat")
+		fill("limit", "80")
+		fill("until", "90")
+		p.expect("dialog", "Enter at most 80")
+		p.press("Set the limit")
+		p.MustSetViewport(375, 700, 1, false)
+		p.capture("limit-refused-phone")
+		p.MustSetViewport(1280, 720, 1, false)
+
+		// The second click may come before the answer, or after it.
+		fill("until", "75")
+		p.MustElement("dialog .primary").MustEval(`() => { this.click(); this.click() }`)
+		p.expect("dialog", "The limit is set.", "Drop")
+		p.press("Set the limit")
+		expect.Equal(t, p.text("dialog .notice.bad"), "")
+		p.capture("limit-set")
+		p.press("Close")
+	}
+	expect.Equal(t, programs.Column(t, programs.Query(t, c.Client, "SHOW ALARM RULES"), "sql"), []string{
+		"CREATE ALARM vats_heat_1 ON plant.vats WHEN heat > 80 AND vat IN ('1') FOR 1m UNTIL heat < 75",
+		"CREATE ALARM vats_heat_2 ON plant.vats WHEN heat > 80 AND vat IN ('2') FOR 1m UNTIL heat < 75",
+	})
+
+	// Of the tables that this account may read, the history of the alarms is the first in the alphabet.
+	programs.Query(t, c.Client, "CREATE USER viewer PASS 'a long password'")
+	programs.AwaitCell(t, c.Client, "SELECT COUNT(*) AS n FROM alarm_log.history", "n", "0")
+	for _, tables := range []string{"alarm_log.*", "plant.vats"} {
+		programs.Query(t, c.Client, "GRANT READ ON "+tables+" TO viewer")
+	}
+	p.MustEval(`async () => (await import('./assets/api.js')).logIn('viewer', 'a long password', false)`)
+	p.follow()
+	p.expect("main", "This chart is an example", "plant.vats")
+	p.MustEval(`async () => (await import('./assets/api.js')).logIn('root', 'taosdata', false)`)
+}
+
+// In Berlin, the clocks went back at 01:00 UTC.
+func testRepeatedHour(t *testing.T, _ *programs.Cluster, p tab) {
+	must(t, proto.EmulationSetTimezoneOverride{TimezoneID: "Europe/Berlin"}.Call(p))
+	p.follow("from", "2025-10-26T01:30:00Z", "to", "2025-10-26T05:00:00Z")
+	p.MustReload().MustWaitLoad()
+	p.expect(".toolbar", "Europe/Berlin")
+	p.MustElement("[aria-label=To]").MustEval(`() => {
+		this.value = '2025-10-26T07:00';
+		this.dispatchEvent(new Event('change'));
+	}`)
+	hash := func() string { return p.MustEval(`() => location.hash`).Str() }
+	programs.Await(t, "To has changed", func() bool { return strings.Contains(hash(), "T06:00") })
+	expect.Equal(t, hash(), "#trends?from=2025-10-26T01:30:00.000Z&to=2025-10-26T06:00:00.000Z")
+
+	must(t, proto.EmulationSetTimezoneOverride{TimezoneID: "UTC"}.Call(p))
+	p.MustReload().MustWaitLoad()
+}
+
+// The page gets the answer of a cluster whose feature level lacks the functions.
+func testDuringUpgrade(t *testing.T, c *programs.Cluster, p tab) {
+	writeLines(t, c, "plant", "lamps lux=300")
+	p.MustEval(`() => {
+		const send = fetch;
+		const refusal = { code: 0x0100, desc: 'HELD_MIN during an upgrade is not supported in this version' };
+		window.isUpgrading = true;
+		window.fetch = async (path, options) => (isUpgrading && options.body?.includes('HELD_MIN') ? Response.json(refusal) : send(path, options));
+	}`)
+	p.follow("db", "plant", "table", "lamps", "field", "lux", "last", "5m", "live", "1")
+	p.expect(".panel", "This chart returns when the upgrade is finished")
+	p.capture("trends-upgrade")
+	p.MustEval(`() => { isUpgrading = false }`)
+	p.expect(".u-legend", "300")
+}
