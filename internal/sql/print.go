@@ -120,6 +120,9 @@ func (l *Literal) print(b []byte) []byte {
 }
 
 func (d Duration) print(b []byte) []byte {
+	if d.Unit == UnitClock {
+		return fmt.Appendf(b, "'%02d:%02d'", d.N/60, d.N%60)
+	}
 	b = strconv.AppendInt(b, d.N, 10)
 	if d.Unit == UnitTicks {
 		return b
@@ -430,7 +433,7 @@ func (s *Show) String() string {
 		words += " LAST " + s.Last.String()
 	case s.Kind == ShowCreateDatabase:
 		return "SHOW " + words + " " + quoteName(s.Database)
-	case s.Kind == ShowCreateTable || s.Kind == ShowCreateStable || s.Kind == ShowTags || s.Kind == ShowSummaries:
+	case s.Table.Name != "":
 		return "SHOW " + words + " " + s.Table.String()
 	case s.Database != "":
 		words = quoteName(s.Database) + "." + words
@@ -525,7 +528,7 @@ func (s *Source) print(b []byte) []byte {
 	if s.Join != nil {
 		return s.Join.print(b)
 	}
-	if s.Query != nil {
+	if s.Query != nil && !s.IsView() {
 		b = append(s.Query.print(append(b, '(')), ')')
 	} else {
 		b = append(b, s.Table.String()...)
