@@ -10,6 +10,7 @@ const codesNoMaster = [0x000b, 0x0020];
 const codeNoDatabase = 0x0388;
 const codeNoTable = 0x2603;
 const codeDenied = 0x2644;
+const codeNotSupported = 0x0100;
 
 // Statements read and return times in the zone of the pages. The host accepts only named zones, and otherwise returns UTC.
 const zoneHasName = /^[A-Z]/.test(zone) && zone !== 'Etc/Unknown';
@@ -25,6 +26,7 @@ export class RequestError extends Error {
     this.noTable = code === codeNoTable;
     this.unavailable = status === 0 || status >= 500 || codesNoMaster.includes(code);
     this.denied = code === codeDenied;
+    this.unsupported = code === codeNotSupported;
   }
 }
 
