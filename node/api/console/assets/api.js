@@ -7,8 +7,10 @@ const maxResponseBytes = 16e6;
 const defaultTimeoutMs = 15000;
 const codeAuthFailure = 0x0357;
 const codesNoMaster = [0x000b, 0x0020];
+const codeNoDatabase = 0x0388;
 const codeNoTable = 0x2603;
 const codeDenied = 0x2644;
+const codeNotSupported = 0x0100;
 
 // Statements read and return times in the zone of the pages. The host accepts only named zones, and otherwise returns UTC.
 const zoneHasName = /^[A-Z]/.test(zone) && zone !== 'Etc/Unknown';
@@ -20,9 +22,11 @@ export class RequestError extends Error {
     super(message);
     this.status = status;
     this.unanswered = status === 0;
+    this.noDatabase = code === codeNoDatabase;
     this.noTable = code === codeNoTable;
     this.unavailable = status === 0 || status >= 500 || codesNoMaster.includes(code);
     this.denied = code === codeDenied;
+    this.unsupported = code === codeNotSupported;
   }
 }
 

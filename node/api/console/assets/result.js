@@ -1,18 +1,18 @@
 // This module presents the REST response to a statement as a table, a time chart or a CSV file.
 
 import { Chart } from './chart.js';
-import { html } from './dom.js';
+import { download } from './csv.js';
+import { html, update } from './dom.js';
 import * as format from './format.js';
+import { asText, seriesOf } from './series.js';
 import uPlot from './uplot/uPlot.esm.js';
 import { note, notice, numeric, table } from './widgets.js';
 
 const maxShownCells = 10000;
 const maxShownSeries = 12;
 
-const asText = (value) => (typeof value === 'object' ? JSON.stringify(value) : String(value));
-
 const columnsOf = (result) => result.column_meta.map(([name, type], index) => ({
-  name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
+  name, index, type, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
 }));
 
 /** Returns the notice for data from a host without a master. The time has a date unless it is today's. */
@@ -33,6 +33,7 @@ export function resultView(result, elapsedMs, signal, trendsHash) {
   const chartable = time && rows.some((row) => row[time.index] !== null) && columns.some((c) => c.isNumber);
   const chart = new Chart(signal);
   const content = html('div.stack');
+  const guardNote = html('p.muted', { role: 'status' });
   const tableButton = html('button', { onclick: () => show(false) }, 'Table');
   const chartButton = html('button', { onclick: () => show(true), disabled: !chartable, title: 'Needs a timestamp and a number' }, 'Chart');
   function show(asChart) {
@@ -45,9 +46,9 @@ export function resultView(result, elapsedMs, signal, trendsHash) {
   return html('div.stack', null,
     result.completeUntil && notLive(result.completeUntil), // it stays when a master is back
     html('div.row', null, trendsHash ? html('a', { href: trendsHash }, 'Show trends') : [tableButton, chartButton],
-      html('button', { onclick: () => download(result, 'result.csv') }, 'Download CSV'),
+      html('button', { onclick: () => update(guardNote, download(result, 'result.csv')) }, 'Download CSV'),
       note(`${format.count(rows.length, 'row')} in ${format.duration(elapsedMs)}`)),
-    content);
+    guardNote, content);
 }
 
 function showTable(content, columns, rows) {
@@ -57,38 +58,14 @@ function showTable(content, columns, rows) {
   if (shown.length < rows.length) content.append(note(`Only the first ${format.count(shown.length, 'row')} are shown. The CSV file has all.`));
 }
 
-/** Draws a series for each numeric column and each combination of the text columns, such as tbname. */
 function showChart(content, chart, columns, rows) {
-  const time = columns.find((c) => c.isTime).index;
-  const keys = columns.filter((c) => !c.isTime && !c.isNumber);
-  const groups = Map.groupBy(rows.filter((row) => row[time] !== null), (row) => keys.map((c) => asText(row[c.index])).join(' '));
-  const all = [...groups].flatMap(([key, group]) => columns.filter((c) => c.isNumber).map((column) => ({ key, group, column })));
-  const shown = all.slice(0, maxShownSeries);
-  const [times, ...values] = uPlot.join(shown.map(({ group, column }) => [
-    group.map((row) => Date.parse(row[time])),
-    group.map((row) => (row[column.index] === null ? null : Number(row[column.index]))),
-  ]));
+  const { series, total, hasDuplicates } = seriesOf(columns, rows, maxShownSeries);
+  const [times, ...values] = uPlot.join(series.map((s) => [s.times, s.values]));
   content.replaceChildren(chart.element, note('Select a series in the legend to hide it.',
-    shown.length < all.length && ` Only ${shown.length} of ${all.length} series are shown.`));
-  if (shown.some(({ group }) => new Set(group.map((row) => Date.parse(row[time]))).size < group.length)) {
+    series.length < total && ` Only ${series.length} of ${total} series are shown.`));
+  if (hasDuplicates) {
     content.prepend(notice('warn', 'Values are missing from this chart: of the rows of a series with the same timestamp in milliseconds, ',
       'only one is drawn. Select tbname as well, or aggregate with INTERVAL.'));
   }
-  chart.show(times, shown.map(({ key, column }, i) => ({ label: `${key} ${column.name}`, values: values[i] })));
-}
-
-/** Returns a CSV field (RFC 4180). Text that a spreadsheet would run as a formula gets a leading apostrophe. */
-function csvField(value, isNumber) {
-  if (value === null) return '';
-  return isNumber ? value : `"${asText(value).replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
-}
-
-/** Saves a result as a CSV file. */
-export function download(result, fileName) {
-  const columns = columnsOf(result);
-  const rows = result.data;
-  const records = [columns.map((c) => csvField(c.name, false)), ...rows.map((row) => row.map((value, i) => csvField(value, columns[i].isNumber)))];
-  const url = URL.createObjectURL(new Blob([records.map((fields) => `${fields.join(',')}\r\n`).join('')], { type: 'text/csv' }));
-  html('a', { href: url, download: fileName }).click();
-  URL.revokeObjectURL(url);
+  chart.show(times, series.map(({ label, texts }, i) => ({ label, texts, values: values[i] })));
 }
