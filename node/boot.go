@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file carries the wait after a boot (R58 in docs/internals/quorum.md) from one process to the next.
@@ -38,7 +38,7 @@ func (n *Node) watchPeerWait(ctx context.Context) error {
 }
 
 func (n *Node) settleBoot() {
-	if err := attempt.SettleBoot(n.config.DataDir); err != nil {
+	if err := record.SettleBoot(n.config.DataDir); err != nil {
 		n.log.Warn("recording the end of the wait after a boot failed; the next start may wait again", "err", err)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/node/host/record"
-	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
@@ -69,13 +68,13 @@ func TestOnlyAnOrderlyStopIsNoCrash(t *testing.T) {
 		var err error
 		n.record, err = record.Open(n.config.DataDir)
 		vtest.Must(t, err)
-		_, err = attempt.WatchCrashes(n.config.DataDir)
+		_, err = record.WatchCrashes(n.config.DataDir)
 		vtest.Must(t, err)
 
 		n.failed.Store(failed)
 		n.close()
-		exit, err := attempt.WatchCrashes(n.config.DataDir)
-		vtest.Must(t, errors.Join(err, attempt.StopWatchingCrashes(n.config.DataDir)))
-		expect.Equal(t, exit, attempt.Exit{Aborted: failed})
+		exit, err := record.WatchCrashes(n.config.DataDir)
+		vtest.Must(t, errors.Join(err, record.StopWatchingCrashes(n.config.DataDir)))
+		expect.Equal(t, exit, record.Exit{Aborted: failed})
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
@@ -75,7 +75,7 @@ func rewindLog(t *testing.T, p *process, erase bool) {
 // skipPeerWait records on a stopped host that its wait after the boot is over.
 func skipPeerWait(t *testing.T, p *process) {
 	t.Helper()
-	vtest.Must(t, attempt.SettleBoot(filepath.Join(p.Dir, "data")))
+	vtest.Must(t, record.SettleBoot(filepath.Join(p.Dir, "data")))
 }
 
 // awaitValues waits until p answers a query with the values in want, which are separated by spaces.

@@ -56,7 +56,7 @@ var notFuzzed = map[string]string{
 	"examples/go.run":                                   "an example, in which encoding/json decodes three numbers",
 	"cli/demo.scenario.countMissing":                    "rows that the demo wrote itself",
 	"internal/owner.lookupOwner":                        fromSystem,
-	"node/limits/attempt.parseExit":                     "it compares two words that it has written itself",
+	"node/host/record.parseExit":                        "it compares two words that it has written itself",
 	"node.usableMemory":                                 fromSystem,
 	"node.memTotal":                                     fromSystem,
 	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
