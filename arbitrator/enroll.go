@@ -145,8 +145,6 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 		if !retire {
 			why = peer.Full
 		}
-	case retire && m.isRecoverProcess(r):
-		why = peer.Full // the only refusal that tnode recover acts on
 	case retire && rep != nil && rep.Retired, !retire && rep != nil && !rep.Retired:
 		// The record is already in the requested state.
 	case !retire && rep != nil:

@@ -103,8 +103,6 @@ type (
 		From     id.UUID
 		To       id.UUID
 		Messages []peer.Message
-		// Process distinguishes successive processes that use directory From.
-		Process uint64
 		// Others lists the cluster's connected hosts, except From. It is set only if a message
 		// requests a forced recovery.
 		Others []ConnectedHost

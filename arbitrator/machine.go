@@ -92,7 +92,6 @@ type cluster struct {
 	probes           pendingResponses
 	survivor         Survivor // zero: there was never a forced recovery
 	recoveryWait     recoveryWait
-	recoverProcesses map[id.UUID]uint64 // process nonces of tnode recover, by directory
 }
 
 // replica is a Record with its in-memory state.
@@ -201,7 +200,6 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 			m.handleRecovery(now, r, msg.RecoveryRequest)
 		}
 	case peer.KindPosition:
-		m.markRecoverProcess(r)
 		if rep := m.identify(r, msg); rep != nil {
 			m.respond(rep, r.From, peer.Message{
 				Kind: peer.KindPosition, Group: msg.Group, From: msg.To, To: msg.From, Term: rep.termAt(rep.Last), Index: rep.Last,

@@ -187,31 +187,3 @@ func (m *Machine) retireAll(c *cluster) {
 		}
 	}
 }
-
-// maxRecoverProcesses limits the tnode recover processes that are tracked per cluster.
-const maxRecoverProcesses = 64
-
-// markRecoverProcess marks the sender of a KindPosition request as tnode recover, the only program that sends
-// one.
-func (m *Machine) markRecoverProcess(r *Received) {
-	c := m.clusters[r.Cluster]
-	if c == nil {
-		return
-	}
-	if c.recoverProcesses == nil || len(c.recoverProcesses) >= maxRecoverProcesses {
-		c.recoverProcesses = make(map[id.UUID]uint64)
-	}
-	c.recoverProcesses[r.From] = r.Process
-}
-
-// isRecoverProcess reports whether the sender is tnode recover rather than a serving host. enroll
-// refuses to retire replicas for it: old versions of the tool took a successful retirement as their
-// permission, which would bypass the checks in this file.
-func (m *Machine) isRecoverProcess(r *Received) bool {
-	c := m.clusters[r.Cluster]
-	if c == nil {
-		return false
-	}
-	process, ok := c.recoverProcesses[r.From]
-	return ok && process == r.Process
-}

@@ -336,7 +336,6 @@ func (s *Server) receive(events []Event) []Event {
 			From:         f.remote.UUID,
 			To:           s.store.UUID(),
 			Messages:     f.messages,
-			Process:      f.remote.Start.Nonce,
 			ClusterLimit: atLimit,
 		}
 		if slices.ContainsFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindRecoveryRequest }) {

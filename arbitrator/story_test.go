@@ -63,8 +63,6 @@ func (s *scriptRunner) do(t *testing.T, d *datadriven.TestData) string {
 				r.Others = []ConnectedHost{{hostA, 1}}
 			case "beside-b":
 				r.Others = []ConnectedHost{{hostB, 2}}
-			case "process":
-				arg.Scan(t, 0, &r.Process)
 			case "cluster":
 				arg.Scan(t, 0, &r.Cluster)
 			case "no-place":

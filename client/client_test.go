@@ -346,26 +346,6 @@ func TestSlowAndNotRepeatable(t *testing.T) {
 	}
 }
 
-// A host of release 0.3.0 may cut a result short, and shows that only in a header.
-func TestStreamReportsRowLimit(t *testing.T) {
-	for limit, want := range map[string]error{"1": ErrRowLimit, "2": nil} {
-		h := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Row-Limit", limit)
-			respondWith(affectedRowsBody)(w, r)
-		})
-		s, err := dial(t, h.addr()).Stream(t.Context(), "SELECT 1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for s.Next() {
-		}
-		if !errors.Is(s.Err(), want) {
-			t.Errorf("limit %s: got %v, want %v", limit, s.Err(), want)
-		}
-		s.Close()
-	}
-}
-
 // A query that outlasts TryTimeout eventually succeeds, because the attempt timeout grows.
 func TestSlowQuery(t *testing.T) {
 	slow := func() *fakeHost {

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -100,7 +99,7 @@ func (s *Stream) Next() bool {
 	if s.err != nil {
 		return false
 	}
-	ok, err := s.exchange.nextChecked()
+	ok, err := s.exchange.next()
 	s.err = s.exchange.translateError(err)
 	return ok
 }
@@ -119,21 +118,6 @@ func (s *Stream) Close() { s.exchange.close() }
 type exchange struct {
 	resultDecoder // provides next, columns and row
 	*response     // provides close, cancel, idleTimeout and translateError
-}
-
-// ErrRowLimit ends a Stream that has as many rows as the restfulRowLimit of a host of release 0.3.0.
-// The host omits any further rows without an error.
-//
-// Unstable: it may change in any release.
-var ErrRowLimit = errors.New("the host's restfulRowLimit was reached")
-
-// nextChecked is like next, but returns ErrRowLimit at the end of a result that may be truncated.
-func (x *exchange) nextChecked() (bool, error) {
-	ok, err := x.next()
-	if !ok && err == nil && x.header.Get("Row-Limit") == strconv.Itoa(x.rowsRead) {
-		err = ErrRowLimit
-	}
-	return ok, err
 }
 
 // startExchange sends a statement to one host and reads everything before the first row.

@@ -195,9 +195,6 @@ func (h Host) checkAlarmRules(ctx context.Context, s *client.Status) (list []Fin
 	}
 
 	future := rules.Index("future_series")
-	if future < 0 { // the running host is older than this program
-		return nil
-	}
 	for row := range rules.Data {
 		if count, _ := rules.Int(row, future); count > 0 {
 			cell := func(column string) string { return rules.Text(row, rules.Index(column)) }

@@ -38,8 +38,8 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string) []Finding {
 	case errors.Is(err, errLargePackets):
 		return append(list, wrongMTU("other host", endPoint))
 	case errors.Is(err, peer.ErrNoMethod):
-		return append(list, warning("other host", "upgrade it, or correct firstEp and secondEp",
-			"%s is an older tnode, or an arbitrator: the reverse connection, its clock and its keys were not checked", endPoint))
+		return append(list, warning("other host", "correct firstEp and secondEp",
+			"%s is an arbitrator: the reverse connection, its clock and its keys were not checked", endPoint))
 	case err != nil:
 		return append(list, critical("other host", "correct firstEp and secondEp, or read the log of that host",
 			"%s does not respond as a data host: %v", endPoint, err))

@@ -26,10 +26,8 @@ type Tool struct {
 	// only as a note. No statement can fix the order.
 	AnyOrder bool
 	JSON     bool
-	// OldColumns names the column of pipe IDs "replica", as TDengine and release 0.1.0 do.
-	OldColumns bool
-	Out        io.Writer // results
-	Log        io.Writer // progress and remarks
+	Out      io.Writer // results
+	Log      io.Writer // progress and remarks
 
 	opened []*cluster // all connections made so far
 }
@@ -179,8 +177,7 @@ func (t *Tool) openSink(ctx context.Context, p pipe) (*cluster, error) {
 	return t.open(ctx, "sink", access)
 }
 
-// sinkTLS returns a configuration that trusts the CA of p. It returns nil if p has none, or if the source runs
-// release 0.4.0, which does not report it.
+// sinkTLS returns a configuration that trusts the CA of p. It returns nil if p has none.
 func (p pipe) sinkTLS(ctx context.Context) (config *tls.Config, _ error) {
 	status, err := p.source.client.Status(ctx, p.source.client.EndPoint())
 	if err != nil {
@@ -227,7 +224,7 @@ func (s pipeChange) run(ctx context.Context) error {
 
 // applyChanges runs changes until one fails, and prints the result of each completed change.
 func (t *Tool) applyChanges(ctx context.Context, changes []pipeChange) (err error) {
-	done := newTable(t.idColumn(), "source", "sink", "result")
+	done := newTable("pipe", "source", "sink", "result")
 	for _, s := range changes {
 		if err = s.run(ctx); err != nil {
 			break

@@ -104,7 +104,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 		return err
 	}
 
-	result := newTable(t.idColumn(), "task", "source", "sink", "database", "status", "note")
+	result := newTable("pipe", "task", "source", "sink", "database", "status", "note")
 	for _, p := range pipes {
 		replicated, err := readStreams(ctx, []pipe{p}, nil)
 		if err != nil {
@@ -148,7 +148,7 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 		}
 	}
 
-	result := newTable(t.idColumn(), "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
+	result := newTable("pipe", "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
 	for _, f := range replicated {
 		for _, r := range f.streams {
 			result.add(f.name, f.database, r["source"], strings.Join(f.urls, ","),

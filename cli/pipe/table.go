@@ -54,14 +54,6 @@ func (t *Tool) print(result *table) {
 	out.Encode(objects) //nolint:errcheck // a failure means that the reader is gone
 }
 
-// idColumn returns the name of the column of pipe IDs.
-func (t *Tool) idColumn() string {
-	if t.OldColumns {
-		return "replica"
-	}
-	return "pipe"
-}
-
 // number returns text as a numeric cell, or NULL if text is empty.
 func number(text string) any {
 	if text == "" {

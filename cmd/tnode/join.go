@@ -194,9 +194,7 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	settings := d.unset(conf.Setting{Key: "labels", Value: offer.Hosts[self]})
 	for _, s := range offer.Settings {
 		_, stored := conf.FindClusterKey(s.Key)
-		_, removed := conf.Removed(s.Key)
 		switch {
-		case removed: // the inviter runs the previous release
 		case stored && d.isMember(): // it has the value, and an edit of its file would change the cluster's
 		case s.Key == "httpPort": // hosts may share a machine
 			settings = append(settings, d.unset(s)...)

@@ -103,11 +103,21 @@ func app() *cli.App {
 		app.Commands = append(app.Commands, g.commands...)
 	}
 	for _, command := range app.Commands {
-		explainRemovedFlags(command, command.Name)
+		reportUsageErrors(command)
 		hideBoolDefaults(command.Flags)
 	}
 	hideBoolDefaults([]cli.Flag{cli.HelpFlag, cli.VersionFlag})
 	return app
+}
+
+// reportUsageErrors makes usage the default OnUsageError of command and its subcommands.
+func reportUsageErrors(command *cli.Command) {
+	if command.OnUsageError == nil {
+		command.OnUsageError = usage
+	}
+	for _, sub := range command.Subcommands {
+		reportUsageErrors(sub)
+	}
 }
 
 // hideBoolDefaults omits the redundant "(default: false)" from the help text of boolean flags.

@@ -55,7 +55,7 @@ func TestFlagsAfterArguments(t *testing.T) {
 		"export file -d plant":                    "--database and --table are required",
 		"salvage file -c /nonexistent":            "/nonexistent",
 		"pipe start plant --all -t b":             "either databases or --all",
-		"replica start plant --all -t b":          "either databases or --all",
+		"pipe start plant --all -t b":             "either databases or --all",
 		"lease run job --duration 1h -- sleep -h": "duration",
 		"lease run job sleep -u 1":                "expected NAME -- COMMAND",
 		"demo hub sites":                          "at most one of",
@@ -65,19 +65,6 @@ func TestFlagsAfterArguments(t *testing.T) {
 		if got := output(t, line); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q in it", line, got, want)
 		}
-	}
-}
-
-func TestRemovedFlagsNameTheirReplacement(t *testing.T) {
-	for line, replacement := range removedFlags {
-		for _, value := range []string{"", " x", "=x"} {
-			if got := output(t, line+value); !strings.Contains(got, "was removed: "+replacement) {
-				t.Errorf("%s%s: got %q", line, value, got)
-			}
-		}
-	}
-	if got := output(t, "backup verify --base x"); !strings.Contains(got, "not defined: -base") {
-		t.Errorf("a command that never had the flag: got %q", got)
 	}
 }
 

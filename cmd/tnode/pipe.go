@@ -21,9 +21,6 @@ import (
 // This file defines the subcommands and flags of tnode pipe, and builds the credentials for the
 // source and the sink. Package cli/pipe does the work.
 
-// pipeAlias is the name of tnode pipe in TDengine and in release 0.1.0. Scripts depend on it.
-const pipeAlias = "replica"
-
 // exitUndecided is the exit code of tnode pipe check when it reaches no verdict, as during concurrent writes.
 const exitUndecided = 4
 
@@ -32,7 +29,7 @@ func pipeCommand() *cli.Command {
 		return slices.Concat(more, []cli.Flag{&cli.BoolFlag{Name: "both", Usage: "also apply to the opposite direction"}}, sinkFlags())
 	}
 	return &cli.Command{
-		Name: "pipe", Aliases: []string{pipeAlias},
+		Name:  "pipe",
 		Usage: "replicate databases to another cluster, in one direction or both", ArgsUsage: "COMMAND", HideHelpCommand: true,
 		Description: "These commands manage pipes; ID is the name of a pipe. " +
 			"They connect to the pipe's source:\nthe host on this machine, or the one given with -f.",
@@ -142,7 +139,6 @@ func pipeSubcommand(act pipeAction, command *cli.Command) *cli.Command {
 			Out:      printable.NewWriter(os.Stdout),
 			Log:      printable.NewWriter(os.Stderr),
 		}
-		t.OldColumns = c.Lineage()[2].Args().First() == pipeAlias // the lineage is subcommand, pipe, tnode
 		defer t.Close()
 		if t.Source, err = sourceAccess(c); err != nil {
 			return err

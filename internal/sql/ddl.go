@@ -169,10 +169,6 @@ func (p *parser) alter() Statement {
 		return &CompareReplicas{}
 	case p.accept("cluster", "drill", "passed"):
 		return &DrillPassed{}
-	case p.accept("cluster", "arbitrator"):
-		return p.removed("ALTER CLUSTER ARBITRATOR", "ALTER CLUSTER SET arbitrator 'host:port', or '' for none")
-	case p.accept("cluster", "balance"):
-		return p.removed("ALTER CLUSTER BALANCE", "ALTER CLUSTER SET balance 0, or 1")
 	case p.accept("cluster", "primary", "site"):
 		return &AlterPrimarySite{Site: fold(p.utf8Lit())}
 	case p.accept("cluster", "switchover", "to"):

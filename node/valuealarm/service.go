@@ -218,8 +218,8 @@ func (s *Service) Findings() (found []alarm.Finding) {
 	return found
 }
 
-// These methods return the state of the Service that evaluates, by alarm. methodPartial needs level 6. Release 0.6.0
-// lacks methodSpots, although it has that level.
+// These methods return the state of the Service that evaluates, by alarm. Only the previous release calls
+// methodPartial. It shows every alarm as waiting if that call fails.
 const (
 	methodFailures rpc.JSON[rpc.None, map[string]string]     = "valuealarm.failures"
 	methodPartial  rpc.JSON[rpc.None, map[string]int]        = "valuealarm.partial"

@@ -369,37 +369,13 @@ func (s *Service) leaderStates(ctx context.Context) (failures map[string]string,
 	defer cancel()
 	failures, err := methodFailures.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
 	if err == nil && s.Host.View().Level.Has(level.Sixth) {
-		spots, err = s.leaderSpots(ctx)
+		spots, err = methodSpots.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
 	}
 	if err != nil {
 		s.Log.Debug("asking the master about alarms on values failed", "err", err) // the list then shows every alarm as waiting
 		return nil, nil
 	}
 	return failures, spots
-}
-
-// leaderSpots returns Service.spots of the host that evaluates. If that host runs release 0.6.0, it gives only their numbers.
-func (s *Service) leaderSpots(ctx context.Context) (map[string]blindSpots, error) {
-	counts, err := methodPartial.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
-	if err != nil {
-		return nil, err
-	}
-	counted := map[string]blindSpots{}
-	for name, n := range counts {
-		if n > 0 {
-			counted[name] = blindSpots{Series: n, Reason: fmt.Sprintf("it may miss a fault in %d series%s", n, seePartialRules)}
-		}
-	}
-	if len(counted) == 0 {
-		return nil, nil
-	}
-
-	spots, err := methodSpots.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
-	if err != nil {
-		s.Log.Debug("asking the master why alarms on values are partial failed", "err", err)
-		return counted, nil
-	}
-	return spots, nil
 }
 
 // showActive lists the raised series that the caller may read, the newest first.

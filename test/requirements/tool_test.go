@@ -76,9 +76,8 @@ func testStartCommand(t *testing.T, a, b *site) (id string) {
 func testControlCommands(t *testing.T, a, b *site, id string) {
 	step(t, "status and diff have their columns", func(t *testing.T) {
 		for verb, want := range map[string]string{
-			"replica status": "replica task source sink database status note", // as in TDengine and in release 0.1.0
-			"replica diff":   "replica database source sink vgroup_id current latest diff",
-			"pipe status":    "pipe task source sink database status note",
+			"pipe diff":   "pipe database source sink vgroup_id current latest diff",
+			"pipe status": "pipe task source sink database status note",
 		} {
 			head := strings.Split(tnode(t, 0, verb+" -c "+a.Conf+" "+id), "\n")[1]
 			if got := strings.Join(strings.Fields(strings.ReplaceAll(head, "│", "")), " "); got != want {

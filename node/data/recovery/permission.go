@@ -193,8 +193,7 @@ func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 				return err
 			}
 			if h.responded[a.uuid] {
-				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: "+
-					"if it runs an older version than this program, upgrade it; otherwise check its log",
+				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: check its log",
 					a.addr, h.linkError(a.uuid))
 			}
 			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, h.linkError(a.uuid))

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -163,7 +162,7 @@ func (c *Crashes) askOthers(ctx context.Context, own CrashCount) (sum CrashCount
 	for range loop.NowAndEvery(ctx, crashPollInterval) {
 		for dnode, u := range unasked {
 			other, err := MethodCrashCount.Call(ctx, c.config.Call, u, rpc.None{})
-			if err != nil && !errors.Is(err, peer.ErrNoMethod) { // release 0.6.0 keeps no count
+			if err != nil {
 				continue // this process may not be connected yet
 			}
 			counts[dnode] = other

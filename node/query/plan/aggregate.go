@@ -270,7 +270,7 @@ func interpolates(bound []*expr.Aggregate) bool {
 // aggregateFragment returns the fragment that computes partial states. independent means that the
 // query has windows of which each depends on its own rows only, and shares them with no other.
 func (q *query) aggregateFragment(keys, values []sql.Expr, independent bool) *sql.Select {
-	f := fragmentOf(q.src.table, withoutPreviousHeld(values), q.where)
+	f := fragmentOf(q.src.table, values, q.where)
 	f.PartitionBy = keys
 	if w := q.Window; w != nil {
 		f.Window = &sql.Window{Width: w.Width, Offset: w.Offset, AutoOffset: w.AutoOffset, Sliding: w.Sliding}

@@ -218,17 +218,3 @@ func (s *source) heldColumns(x sql.Expr) []sql.Expr {
 	}
 	return columns
 }
-
-// withoutPreviousHeld returns the aggregates of a fragment, with HELD_AVG in place of PREV_HELD. Both have the same
-// partial state, and a leader of release 0.4.0 knows only the first.
-func withoutPreviousHeld(values []sql.Expr) []sql.Expr {
-	values = slices.Clone(values)
-	for i, e := range values {
-		if c, ok := e.(*sql.Call); ok && c.Name == sql.PreviousHeld {
-			mean := *c
-			mean.Name = sql.HeldAvg
-			values[i] = &mean
-		}
-	}
-	return values
-}
