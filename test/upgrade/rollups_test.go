@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // upgradeSummaries checks that the results of the previous release stay as they are, and that their
@@ -77,6 +78,16 @@ func upgradeHeldValues(t *testing.T, before, now string) {
 		const days = "SELECT COUNT(kw), SUM(kw) FROM history.pumps WHERE _rowts < %d OR _rowts = %d INTERVAL(1h)"
 		end, late := at.Add(2*day).UnixNano(), start.Add(99*day).UnixNano()
 		c.awaitText(fmt.Sprintf(days, end, late), fmt.Sprint(append(whole, whole[len(whole)-1])))
+
+		// Each version coordinates PREV_HELD, whichever leads the vgroups.
+		const previous = "SELECT SUM(p) FROM (SELECT PREV_HELD(kw, 1d) AS p FROM plant.pumps " +
+			"WHERE _ts >= %d AND _ts < %d PARTITION BY tbname INTERVAL(8h))"
+		for _, h := range c.Hosts {
+			rows := programs.Query(t, programs.Dial(t, h), fmt.Sprintf(previous, at.Add(day/3).UnixNano(), at.Add(2*day/3).UnixNano()))
+			if got, want := rows.Text(0, 0), fmt.Sprint(pumps*kw); got != want {
+				t.Errorf("PREV_HELD through %s: got %s, want %s", h.HTTP, got, want)
+			}
+		}
 	}
 	round()
 
