@@ -171,7 +171,7 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	m.respond(rep, from, answer)
 
 	// A leader that keeps its data quorum drops a later term, and has this record replaced (R59). It needs the
-	// evidence too. That follows the answer, which makes a leader of release 0.6.0 step down and ignore it.
+	// evidence too.
 	if f.Term < rep.Term && rep.Commit > 0 {
 		m.respond(rep, from, rep.committedPosition(msg))
 	}

@@ -446,7 +446,7 @@ func TestKeyAppliesToOpenConnections(t *testing.T) {
 	}
 }
 
-// TestEnrolledClustersStayWithoutKey uses a directory with two clusters, which release 0.3.0 could enrol without a key.
+// TestEnrolledClustersStayWithoutKey uses a directory with two clusters, which an older release has enrolled without a key.
 func TestEnrolledClustersStayWithoutKey(t *testing.T) {
 	s := serveKeyed(t, waltest.NewDisk(10), fleetKey)
 	sites := []peer.Identity{hostOne, {Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}}}

@@ -34,8 +34,7 @@ const (
 	slotSurvivor byte = 5 // the survivor of one cluster's forced recovery
 )
 
-// The versions of the format, kept in the identity. Only a store that has a former key uses the newer one, so
-// that release 0.5.0 can open all others.
+// The versions of the format, kept in the identity. Only a store that has a former key uses the newer one.
 const (
 	storeVersion          = 2
 	storeVersionFormerKey = 3

@@ -56,7 +56,7 @@ type Status struct {
 	MayOperate bool `json:"may_operate,omitzero"`
 
 	Checklist []SetupStep `json:"checklist,omitempty"`
-	// SessionSeed is part of the MQTT client IDs of collectors. Release 0.3.0 omits it, and uses Cluster.
+	// SessionSeed is part of the MQTT client IDs of collectors.
 	SessionSeed string `json:"session_seed,omitempty"`
 }
 

@@ -77,7 +77,7 @@ func (e *loginExchange) otherHosts() (list []id.UUID) {
 }
 
 // poll adopts the logins of one host until ctx ends. It does not report a failed call: that host is
-// offline, which has its own alarm, or runs release 0.4.0, which lacks the method.
+// offline, which has its own alarm.
 func (e *loginExchange) poll(ctx context.Context, from id.UUID) {
 	var cursor api.LoginCursor
 	var pause time.Duration

@@ -126,7 +126,7 @@ func TestRevocationEndsLoginsOnBothHosts(t *testing.T) {
 	}
 }
 
-// TestGeneratedPasswordsSurviveBlackout has a collector with a password of release 0.5.0, and a program with a new one.
+// TestGeneratedPasswordsSurviveBlackout has a collector with a password in the short form, and a program with a new one.
 func TestGeneratedPasswordsSurviveBlackout(t *testing.T) {
 	t.Parallel()
 	cl := testhost.StartPair(t)

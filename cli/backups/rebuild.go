@@ -53,7 +53,7 @@ func (t *Tool) ReadOrigin(from string, askKey func() (string, error)) (*Origin, 
 	}
 	first := m.Parts[0].Shard
 	o := &Origin{Path: from, Cluster: first.Cluster, Taken: first.Taken}
-	o.Rebuild = backup.Rebuild{Series: o.Cluster, SessionSeed: o.Cluster} // as in release 0.3.0
+	o.Rebuild = backup.Rebuild{Series: o.Cluster, SessionSeed: o.Cluster} // the defaults, for a manifest without them
 	if m.Rebuild != nil {
 		o.Rebuild = *m.Rebuild
 	}

@@ -22,8 +22,7 @@ import (
 //
 // Invariant: a seal is used only with its own manifest and vgroup files, or with a note that gives its date.
 
-// seal replaces the seal that came with the plan by one for m. A host of release 0.4.0 ignores the
-// parameters, and returns a seal that is not bound.
+// seal replaces the seal that came with the plan by one for m.
 func (t *Tool) seal(ctx context.Context, m backup.Manifest) error {
 	sum, err := m.Sum()
 	if err != nil {
@@ -60,7 +59,7 @@ func (t *Tool) unseal(in *source, key string) (*rebuild.State, error) {
 	case err != nil:
 		return nil, err
 	case len(state.ManifestSum) == 0:
-		t.printf("Note: the seal is from release 0.4.0, and is not bound to this backup. Its accounts and settings are those of %s.\n"+
+		t.printf("Note: the seal is from an older release, and is not bound to this backup. Its accounts and settings are those of %s.\n"+
 			"If the backup was taken later than that, it was altered, and may bring back dropped accounts and former passwords.",
 			state.Taken.Local().Format(time.DateTime))
 	case !bytes.Equal(state.ManifestSum, in.manifest.Rebuild.ManifestSum):

@@ -30,8 +30,8 @@ func TestPipesOnTheScreen(t *testing.T) {
 	}
 	sites[2] = client.IncomingDatabase{Database: "plant_ship50", State: client.SourceLate, IntervalSeconds: 60}
 	sites[0] = client.IncomingDatabase{Database: "plant_ship70", State: client.SourceSilent, IntervalSeconds: 60, LastContact: p.at.Add(-2 * 7 * 24 * time.Hour)}
-	sites[1].Health = client.SiteHealth{Version: "0.3.0", Level: "warning", Alarms: []string{"HOST_OFFLINE", "ROLLUP_FAILING"}}
-	sites[3].Health = client.SiteHealth{Version: "0.3.0", Level: "ok"}
+	sites[1].Health = client.SiteHealth{Version: "0.7.0", Level: "warning", Alarms: []string{"HOST_OFFLINE", "ROLLUP_FAILING"}}
+	sites[3].Health = client.SiteHealth{Version: "0.7.0", Level: "ok"}
 	p.printIncoming(sites)
 	golden.Check(t, "pipes.golden", []byte(p.String()))
 }

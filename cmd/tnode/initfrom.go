@@ -227,7 +227,7 @@ func keepOldNames(d *draft, lost invite.Offer) error {
 		return nil
 	}
 	d.inheritedNames = lost.Names
-	if len(lost.Names) == 0 { // the backup is from release 0.4.0
+	if len(lost.Names) == 0 { // an older backup lists only the hosts
 		for host := range lost.Hosts {
 			d.inheritedNames = d.inheritedNames.With(withoutPort(host))
 		}

@@ -235,7 +235,7 @@ func TestRebuildRefusesAnAlteredBackup(t *testing.T) {
 	newest := filepath.Join(all[1], "whole")
 	intact := contentOf(t, newest)
 
-	// Release 0.4.0 sealed a backup when it began, without the hash.
+	// An older seal was made when its backup began, without the hash.
 	resp, err := c.Get(t.Context(), "/api/v1/backup")
 	vtest.Must(t, err)
 	var plan backup.Plan

@@ -119,7 +119,7 @@ func TestRepeatedInitKeepsAReplacedCA(t *testing.T) {
 	}
 }
 
-// A host of release 0.4.0 could not serve the new name.
+// A cluster at level 4 cannot store the new name.
 func TestNamesAreAddedOnlyAfterTheUpgrade(t *testing.T) {
 	dir, data := t.TempDir(), t.TempDir()
 	mustRunTnode(t, "init", "-c", dir, "--tls", "--set", "fqdn=a.plant.test", "--set", "dataDir="+data, "a.plant.test", "b.plant.test")
@@ -255,7 +255,7 @@ func TestRebuildUnderAnotherName(t *testing.T) {
 	vtest.Must(t, handshake(h, "127.0.0.3", caOf(t, h)))
 }
 
-// A backup of release 0.4.0 has no list of names.
+// An older backup has no list of names.
 func TestRebuildKeepsTheHostsOfAnOldBackup(t *testing.T) {
 	d := &draft{text: "firstEp x.plant.test\nfqdn x.plant.test\n"}
 	lost := invite.Offer{

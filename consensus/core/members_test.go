@@ -35,7 +35,7 @@ func TestGroupRecordRoundTrip(t *testing.T) {
 	}
 }
 
-// Release 0.6.0 has set this flag while a master served alone.
+// A stored record may have this flag, from a time in which a master served alone.
 func TestRecordWithRetiredFlag(t *testing.T) {
 	want := exampleRecord().encode()
 	old := slices.Clone(want)

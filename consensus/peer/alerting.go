@@ -15,7 +15,7 @@ type Alerting uint8
 
 // The values of Alerting.
 const (
-	AlertingUnknown  Alerting = iota // not reported yet; release 0.3.0 never reports it
+	AlertingUnknown  Alerting = iota // not reported yet
 	AlertingNoTarget                 // no target receives alerts
 	AlertingFails                    // a target fails
 	AlertingWorks

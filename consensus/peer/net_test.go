@@ -259,7 +259,7 @@ func (keyring) Admission() (Secret, bool) { return Secret{}, true }
 
 func TestVersionReachesArbitrator(t *testing.T) {
 	for sent, want := range map[string]string{
-		"": "", "0.1.0": "0.1.0", "a\nb\x1bc": "a b c",
+		"": "", "0.7.0": "0.7.0", "a\nb\x1bc": "a b c",
 		strings.Repeat("v", 1000): strings.Repeat("v", maxVersionBytes-3) + "...",
 	} {
 		synctest.Test(t, func(t *testing.T) {

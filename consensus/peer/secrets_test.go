@@ -45,7 +45,7 @@ func TestFormerSecretAdmitsOnlyPeers(t *testing.T) {
 	})
 }
 
-// An arbitrator is a peer too, and could read the secret from hosts of release 0.6.0. A rotation must lock it out.
+// An arbitrator is a peer too, and may have learned the secret. A rotation must lock it out.
 func TestFormerSecretAdmitsNoArbitrator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()

@@ -97,7 +97,7 @@ func TestEveryAlarmIsInTheManual(t *testing.T) {
 	}
 }
 
-// A host of release 0.3.0 reports and notifies former codes, and its history has them.
+// A stored history may have former codes.
 func TestFormerCodesContinueAsCurrentOnes(t *testing.T) {
 	for former, code := range formerCodes {
 		if former.Level() != Warning || code.Level() != Warning || former.Topic() != code.Topic() {

@@ -41,7 +41,7 @@ type Notified struct {
 	Code   Code
 	Object string
 	Since  time.Time
-	Title  string `json:",omitempty"` // see Finding; release 0.5.0 sends none
+	Title  string `json:",omitempty"` // see Finding
 }
 
 // Alarm returns the alarm that n stands for, without a description or an action.

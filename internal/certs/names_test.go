@@ -123,12 +123,12 @@ func foreignCA(t *testing.T, organization, domain, subnet string) *CA {
 }
 
 func TestWithOtherCAs(t *testing.T) {
-	third := foreignCA(t, "tnode CA of a.example.com", "example.com", "10.0.0.0/24") // as in release 0.3.0
+	third := foreignCA(t, "tnode CA of a.example.com", "example.com", "10.0.0.0/24") // valid for a whole domain and subnet
 	if with(t, third, "c.example.com", "10.0.0.50") != third {
 		t.Error("a CA has changed for names that it covers")
 	}
 	if lacking := with(t, third, "hub.example.org").Lacks(Names{"10.0.0.7", "d.example.com", "hub.example.org"}); len(lacking) > 0 {
-		t.Errorf("a CA of 0.3.0 lacks %v", lacking)
+		t.Errorf("a CA for a whole domain lacks %v", lacking)
 	}
 
 	if own := foreignCA(t, "Plant", "", ""); with(t, own, "c.example.com") != own {

@@ -67,7 +67,7 @@ func TestFailedWriteMirrored(t *testing.T) {
 
 func TestRepairMirrored(t *testing.T) {
 	path := mirrored(t, "old")
-	if err := Write(path, mirrorMagic, []byte("new")); err != nil { // as release 0.3.0 does
+	if err := Write(path, mirrorMagic, []byte("new")); err != nil { // without the mirror
 		t.Fatal(err)
 	}
 	rewrites := 0

@@ -20,10 +20,10 @@ type Level uint8
 //	if view.Level.Has(level.X) { ...
 const (
 	None    Level = 0 // no requirement; also the level of a cluster before its bootstrap
-	Third   Level = 3 // everything in release 0.3.0
-	Fourth  Level = 4 // everything that release 0.4.0 adds
-	Fifth   Level = 5 // everything that release 0.5.0 adds
-	Sixth   Level = 6 // everything that releases 0.6.0 and 0.7.0 add
+	Third   Level = 3 // the oldest data that this program reads
+	Fourth  Level = 4 // among others, settings from the files of all hosts, and HELD_AVG in streams
+	Fifth   Level = 5 // among others, alarms on values, and the stored names of the cluster
+	Sixth   Level = 6 // everything in release 0.7.0
 	Seventh Level = 7 // everything that release 0.8.0 adds
 )
 

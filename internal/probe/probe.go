@@ -61,7 +61,7 @@ type Answer struct {
 type Dial struct {
 	Address string `json:"address"`
 	Error   string `json:"error,omitempty"`
-	// Unresolved means that Error concerns the name, so the port was not tried. Release 0.5.0 omits it.
+	// Unresolved means that Error concerns the name, so the port was not tried.
 	Unresolved bool `json:"unresolved,omitzero"`
 }
 

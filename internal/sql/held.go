@@ -12,7 +12,7 @@ import (
 //   - It states the limit, after which a series has ended. A wrong guess would invent values.
 //   - WHERE tests no value. A row that it removes would not end the previous value, but prolong it.
 //
-// Release 0.4.0 had neither rule. MakeHeldExplicit restates its streams so that they keep both rules and their meaning.
+// A stored stream may predate both rules. MakeHeldExplicit restates it so that it keeps both rules and its meaning.
 // Therefore no other code needs to know whether a statement was typed, stored or restored.
 
 // HeldAvg is the name of the function HELD_AVG.

@@ -53,7 +53,7 @@ func (l *Log) advanceMarker() error {
 
 func (l *Log) writeMarker(next marker) error {
 	err := l.fs.Rename(l.marker.name(), next.name())
-	// A new log has no marker to rename, and neither has a log of release 0.3.0.
+	// A new log has no marker to rename, and neither has a log from before markers existed.
 	if errors.Is(err, fs.ErrNotExist) {
 		var f File
 		if f, err = l.fs.Create(next.name()); err == nil {
@@ -77,7 +77,7 @@ func (r *recovery) loadMarker(files []FileInfo) {
 	}
 
 	r.preallocated = r.marker.segmentBytes
-	if r.marker == (marker{}) { // release 0.3.0 writes none, and its disk may have been smaller
+	if r.marker == (marker{}) { // the log predates markers, and its disk may have been smaller
 		r.preallocated = min(r.opt.SegmentBytes, largest)
 	}
 }

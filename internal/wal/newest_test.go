@@ -21,7 +21,7 @@ func segments(t testing.TB, disk *waltest.Disk) []wal.FileInfo {
 	return slices.DeleteFunc(files, func(f wal.FileInfo) bool { return !strings.HasSuffix(f.Name, wal.SegmentSuffix) })
 }
 
-// withoutMarker returns the directory that release 0.3.0 would have left.
+// withoutMarker returns the directory of a log from before markers existed.
 func withoutMarker(t *testing.T, disk *waltest.Disk) *waltest.Disk {
 	old := waltest.NewDisk(1)
 	for _, f := range segments(t, disk) {

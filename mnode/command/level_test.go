@@ -179,7 +179,7 @@ func TestRetiredLevelIsRefused(t *testing.T) {
 	}
 }
 
-// A stream that release 0.2.0 has created keeps its retired fields at level 3.
+// A stream that was created at level 2 keeps its retired fields at level 3.
 func TestUnknownFieldIsOlderOrNewer(t *testing.T) {
 	const view = `{"Databases":[{"Rollups":[{"TargetSerial":7}]}],"Level":%d}`
 	for l, want := range map[level.Level]error{level.OldestData: meta.ErrOlder, level.Newest + 1: meta.ErrNewer} {
@@ -189,7 +189,7 @@ func TestUnknownFieldIsOlderOrNewer(t *testing.T) {
 	}
 }
 
-// Brokers hold messages for the client IDs of release 0.3.0, which include the cluster's ID.
+// Brokers hold messages for the client IDs of level 3, which include the cluster's ID.
 func TestUpgradeKeepsTheSessionSeed(t *testing.T) {
 	for first, want := range map[level.Level]id.Cluster{level.Third: 77, level.Fourth: 0} {
 		v := &meta.View{Level: first, Cluster: meta.Cluster{ID: 77}}

@@ -49,7 +49,7 @@ func (c AdoptFile) apply(v *meta.View, _ time.Time) meta.Result {
 
 	v.Settings = v.SettingsWith(c.Host, c.Values)
 	if _, known := v.Files[c.Host]; !known && !v.Level.Has(level.Fourth) {
-		addSettings(v, c.Host, c.Values) // as release 0.3.0 did
+		addSettings(v, c.Host, c.Values) // a log of level 3 must replay as it was applied
 	}
 	if len(v.Settings) == 0 {
 		v.Settings = nil // as after decoding

@@ -18,7 +18,7 @@ func OwnerGrant(database string) Grant {
 }
 
 // IsAlarmOwnerGrant reports whether g would make its account the owner of AlarmDatabase. A pipe could obtain
-// that grant from release 0.5.0. Level 6 removes it, and neither UNDROP, a backup nor a pipe brings it back.
+// that grant at level 5. Level 6 removes it, and neither UNDROP, a backup nor a pipe brings it back.
 func (v *View) IsAlarmOwnerGrant(g Grant) bool {
 	owner := OwnerGrant(AlarmDatabase).Privileges()
 	return v.Level.Has(level.Sixth) && g.Database == AlarmDatabase && g.Privileges()&owner == owner

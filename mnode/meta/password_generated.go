@@ -17,7 +17,7 @@ import (
 // guesses finds one, and a slow hash adds nothing. See docs/internals/decisions/0075-generated-passwords.md.
 //
 // A generated password is generatedPrefix, 26 random characters of base32, and the CRC-32 of both in 8 hexadecimal digits.
-// Until release 0.5.0, it was only the random characters.
+// An account from before level 6 may have the short form, which is only the random characters.
 //
 // Invariant: only a generated password has a fast hash, because that is checked without any limit on guesses.
 
@@ -41,8 +41,8 @@ func IsGeneratedPassword(password string) bool {
 	return hasPrefix && len(rest) > randomChars && password == formatGenerated(rest[:randomChars])
 }
 
-// IsGenerated reports whether password, as that of u, counts as generated. A person could have typed the form of release
-// 0.5.0, so that counts only for accounts like those that tnode collector add and tnode pipe start create.
+// IsGenerated reports whether password, as that of u, counts as generated. A person could have typed the short
+// form, so that counts only for accounts like those that tnode collector add and tnode pipe start create.
 func (u User) IsGenerated(password string) bool {
 	if len(password) != randomChars || strings.Trim(password, base32Alphabet) != "" {
 		return IsGeneratedPassword(password)

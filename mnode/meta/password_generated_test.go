@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	formerPassword    = "Q7MZK2VD4XHW3NBYTRC6LFEAGS" // in the form of release 0.5.0
+	formerPassword    = "Q7MZK2VD4XHW3NBYTRC6LFEAGS" // in the short form
 	generatedPassword = "tnode_" + formerPassword + "e10f58ed"
 )
 

@@ -28,7 +28,7 @@ func (v *View) Setting(name string) string { return v.Settings[name].Value }
 func (v *View) BackupSeries() id.Cluster { return cmp.Or(v.idSetting(conf.BackupSeries), v.Cluster.ID) }
 
 // SessionSeed returns the cluster ID that is part of the collectors' MQTT client IDs: that of this cluster, or of
-// the one that it was rebuilt from. It is zero if release 0.4.0 has created the site. A site keeps its value,
+// the one that it was rebuilt from. It is zero if the site was created at level 4. A site keeps its value,
 // because brokers hold messages for those IDs.
 func (v *View) SessionSeed() id.Cluster {
 	if !v.Level.Has(level.Fourth) {
@@ -90,7 +90,7 @@ func (v *View) SettingsWith(host id.UUID, file map[string]string) map[string]Set
 }
 
 // otherFileKeeps reports whether the file of a member other than host has the current value of a setting.
-// Release 0.3.0 did not consider other files.
+// At level 3, other files do not count.
 func (v *View) otherFileKeeps(host id.UUID, name string) bool {
 	return v.Level.Has(level.Fourth) && slices.ContainsFunc(v.CurrentDnodes(), func(d Dnode) bool {
 		return d.UUID != host && v.Files[d.UUID][name] == v.Setting(name)

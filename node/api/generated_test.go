@@ -20,7 +20,7 @@ func (b *fakeUsers) generate(user string) (password string) {
 	return password
 }
 
-// addFormerCollector creates an account as tnode collector add of release 0.5.0 did.
+// addFormerCollector creates an account as tnode collector add did at level 5.
 func (b *fakeUsers) addFormerCollector(user string) (password string) {
 	password = rand.Text()
 	b.set(user, password)

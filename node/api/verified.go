@@ -10,7 +10,7 @@ import (
 
 // This file keeps the correct credentials of an Authenticator, and passes them between the data hosts.
 // Otherwise a new master would hash, one after the other, all passwords that lack a fast hash: the typed
-// ones, and generated ones of release 0.5.0 or earlier that have not logged in since.
+// ones, and generated ones from before level 6 that have not logged in since.
 //
 // Each change gets a sequence number. Another host fetches the changes after its cursor with AwaitLogins,
 // and records them with AdoptLogins as changes of its own. A login therefore outlives the host that

@@ -64,7 +64,7 @@ func (h *Host) persistHistory(v *meta.View) bool {
 // until every host and the arbitrator have the new one. It first revokes the token of tnode invite.
 func (h *Host) ChangeSecret(ctx context.Context) error {
 	// A holder of the old secret may have stored a token of its own, which would obtain the new secret.
-	// This is a separate command, because the replicas of release 0.6.0 must apply ChangeSecret in the same way.
+	// This is a separate command, because the replicas of the previous release must apply ChangeSecret in the same way.
 	if err := h.Exec(ctx, command.SetSetting{Name: conf.Invitation}); err != nil {
 		return fmt.Errorf("revoke the token of tnode invite: %w", err)
 	}

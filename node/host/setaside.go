@@ -35,7 +35,7 @@ const (
 )
 
 // setAsidePattern matches the name of a directory that is set aside, such as 20270102T105246.000Z-0-vnode2. The
-// name has the time, the number of the cluster's last recovery, and the former name. Release 0.4.0 omits the number.
+// name has the time, the number of the cluster's last recovery, and the former name. An older name lacks the number.
 var setAsidePattern = regexp.MustCompile(`^([0-9T.]+Z)-(?:(\d+)-)?(wal|mnode|vnode(\d+))(\.removed)*$`)
 
 // OldFiles describes a directory that is set aside.

@@ -339,7 +339,7 @@ func TestOldFilesIncludeTheLog(t *testing.T) {
 func TestListOldFiles(t *testing.T) {
 	dataDir := t.TempDir()
 	for _, name := range []string{
-		"20270101T000000.000Z-vnode2", // by release 0.4.0
+		"20270101T000000.000Z-vnode2", // without the number of a recovery
 		"20270102T000000.000Z-1-wal", "20270103T000000.000Z-1-vnode2", "20270104T000000.000Z-1-vnode3.removed", "notes",
 	} {
 		if err := os.MkdirAll(filepath.Join(dataDir, setAsideName, name), 0o700); err != nil {

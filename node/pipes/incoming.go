@@ -63,7 +63,7 @@ type contact struct {
 	// Accepted is the time of the last delivery with data that has succeeded, and Resynced that of the last one in a resync.
 	Accepted, Resynced time.Time         `json:",omitzero"`
 	Health             client.SiteHealth `json:",omitzero"`
-	Account            string            `json:",omitzero"` // that sent Health; empty if the receiving host runs release 0.5.0
+	Account            string            `json:",omitzero"` // that sent Health
 
 	// These are from the last handshake. They are zero if this host has had only deliveries.
 	Pipe, From  string // name of the pipe, and endpoint of the sending host

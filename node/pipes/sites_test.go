@@ -181,7 +181,7 @@ func TestHubKeepsOneHealthForEachSite(t *testing.T) {
 			"[history critical plant ok database history (FAULTY)]"},
 		{"two sites share a database", []contact{sent("plant", "ship7", 7, 20, "FAULTY"), sent("plant", "ship8", 8, 0, "ASYNC")},
 			"[plant critical history  database plant (FAULTY) database plant (ASYNC)]"},
-		{"a host of 0.5.0 records no account", []contact{sent("history", "", 7, 20, "FAULTY"), sent("plant", "", 7, 0)},
+		{"a contact without an account", []contact{sent("history", "", 7, 20, "FAULTY"), sent("plant", "", 7, 0)},
 			"[history critical plant ok database history (FAULTY)]"},
 	} {
 		describe := func(s clusterStatus) string {

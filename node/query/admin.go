@@ -53,7 +53,6 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		if err != nil || u.IsZero() {
 			return meta.Errorf(errcode.Invalid, "invalid fingerprint %.40q: copy it from tarbitrator status", q.Fingerprint)
 		}
-		// To a leader of release 0.3.0, an empty end point would mean no arbitrator.
 		return e.cluster.Exec(ctx, command.SetArbitrator{EndPoint: e.cluster.View().Arbitrator.EndPoint, UUID: u})
 	case *sql.TrustClock:
 		return e.config.TrustClock()

@@ -97,7 +97,7 @@ func usesOwnLine(v *meta.View, k conf.ClusterKey, own string) bool {
 	switch {
 	case v.Cluster.ID == 0: // it has no metadata yet
 		return true
-	case k.Name == "arbitrator": // release 0.3.0 unset it when one of several hosts removed its line
+	case k.Name == "arbitrator": // at level 3, it was unset when one of several hosts removed its line
 		return own == v.Arbitrator.Configured
 	}
 	return k.AtStart // the line may make up for the machine's time zone; the host is refused if it differs

@@ -13,7 +13,7 @@ import (
 )
 
 // A step is "HOST: FILE", which starts a host with that file, or "set: NAME VALUE". The first step
-// bootstraps the cluster. It may be "level3:" for a cluster of release 0.3.0, which "level4:" upgrades.
+// bootstraps the cluster. It may be "level3:" for a cluster at that level, which "level4:" upgrades.
 func TestPrecedence(t *testing.T) {
 	for _, c := range []struct{ name, steps, key, onA string }{
 		{"the first host's file", "b:keep 5; a:", "keep", "5, file of dnode 1"},
@@ -33,7 +33,7 @@ func TestPrecedence(t *testing.T) {
 		{"one line is removed", "a:keep 5; b:keep 5; a:", "keep", "5, file of dnode 1"},
 		{"the last line is removed", "a:keep 5; b:keep 5; a:; b:", "keep", "3650, default"},
 		{"an overridden line is removed", "a:keep 5; set:keep 5; a:", "keep", "5, cluster"},
-		{"the log of 0.3.0 adds a first file", "level3:; a:; b:keep 5", "keep", "5, file of dnode 2"},
+		{"a log of level 3 adds a first file", "level3:; a:; b:keep 5", "keep", "5, file of dnode 2"},
 		{"but replaces nothing with it", "level3:; a:keep 7; b:keep 5", "keep", "7, file of dnode 1"},
 		{"and removes a value with any line", "level3:; a:keep 5; b:keep 5; a:", "keep", "3650, default"},
 		{"an upgrade keeps values", "level3:; a:; b:keep 5; level4:; a:", "keep", "5, file of dnode 2"},
@@ -96,7 +96,7 @@ func runSteps(t *testing.T, steps string) (a *Resolver, v *meta.View) {
 	return hosts["a"], v
 }
 
-// Release 0.3.0 kept the arbitrator while some file named it, although the setting was gone.
+// At level 3, the arbitrator stayed while some file named it, although the setting was gone.
 func TestUpgradeKeepsArbitrator(t *testing.T) {
 	a, v := runSteps(t, "level3:; a:arbitrator w; b:arbitrator w; b:; level4:")
 	v.Arbitrator.Configured = "w:6042"

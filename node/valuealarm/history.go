@@ -72,7 +72,7 @@ func (s *Service) createHistory(ctx context.Context) error {
 	return nil
 }
 
-// addedColumns has the columns of declarations that the tables of release 0.5.0 lack. Only level 6 writes them.
+// addedColumns has the columns of declarations that tables from level 5 lack. Only level 6 writes them.
 var addedColumns = []struct{ table, name, kind string }{
 	{"outbox", "trips", "BIGINT"}, {"uptime", "checked", "TIMESTAMP"}, {"uptime", "lateness", "BIGINT"},
 }

@@ -20,7 +20,7 @@ func checkForTypos(q *sql.CreateAlarm, schema route.Schema) error {
 		return invalid("%s is a text field, but is compared with a number: compare it with a text in single quotes", quoteName(field))
 	}
 
-	// A backup has SINCE, and may hold an alarm of release 0.5.0.
+	// A backup has SINCE, and may hold an alarm from before this check.
 	isRestored := q.Since != "" && !q.OrReplace
 	if field := cmp.Or(testedForNull(q.When, schema), testedForNull(q.Until, schema)); field != "" && !isRestored {
 		return invalid("%[1]s keeps its last value when a NULL arrives, so IS NULL misses a broken sensor: "+

@@ -198,7 +198,7 @@ func (x *extraction) forward(d *unpack.Reader) {
 	for read := (op.PipedBlock{}); op.DecodePipedBlock(d, &read); {
 		b := read
 		if last := len(b.Path) - 1; last > 0 && b.Path[last] == x.Stream.Source {
-			b.Path = b.Path[:last] // a mark of release 0.5.0; see PipedBlock.Path
+			b.Path = b.Path[:last] // a mark in an older log; see PipedBlock.Path
 		}
 
 		if x.sinkMayHaveLost(&b) {

@@ -23,7 +23,7 @@ func firstBlock(t *testing.T, batch *delta.Batch) (b op.PipedBlock) {
 	return b
 }
 
-// Release 0.5.0 ended some paths in the log of a relay with the relay itself.
+// In an older log of a relay, some paths end with the relay itself.
 func TestMarkOfFifthReleaseIsNotForwarded(t *testing.T) {
 	origin, relay := replica.NewSites(t, vnode.Config{})
 	origin.Exec(op.CreateTable{Name: "d", Columns: vtest.CreatePumps.Columns})

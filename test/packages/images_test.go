@@ -161,7 +161,7 @@ func TestImagesRunDemo(t *testing.T) {
 	}
 }
 
-// TestContainerUpgrade sets up containers of the previous release as the guides up to 0.5.0 did, with a hand-written
+// TestContainerUpgrade sets up containers of the previous release with a hand-written
 // configuration on a read-only mount. It replaces each with one of this tree, and then enables TLS.
 func TestContainerUpgrade(t *testing.T) {
 	e := bootEngines(t, rig.AllMachines...)

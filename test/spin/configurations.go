@@ -51,7 +51,7 @@ var configurations = []configuration{
 	{"no-R60-joint", "NO_R60_JOINT " + liesDuringChanges, "I3"},
 	{"no-R60-pause", "NO_R60_PAUSE " + arbitratorLies, "I2"},
 
-	// Up to version 0.6.0, the wait of R58 had these two exceptions. Each loses an acknowledged write.
+	// Each of these two exceptions to the wait of R58 would lose an acknowledged write.
 	{"no-R58-if-ahead", "SKIP_WAIT_IF_AHEAD CUT_IN_SYNC TERMS=2 " + hostForgets, "I3"},
 	{"no-R58-after-stop", "SKIP_WAIT_AFTER_STOP " + arbitratorForgets, "I3"},
 

@@ -108,8 +108,8 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	}
 
 	// The first delivery of a stream makes the streams of all other clusters resync. Suppose that
-	// cluster A sends to B, and both send here. B leaves out A's rows if its pipe does not forward, and
-	// B may also do so if it runs release 0.5.0. But A may have removed rows since it sent them to B,
+	// cluster A sends to B, and both send here. B leaves out A's rows if its pipe does not forward.
+	// But A may have removed rows since it sent them to B,
 	// and only a resync with B supplies those.
 	if a.state.store.Records().Get(stream.Key()) == nil {
 		a.resetStreamCheckpoints(stream.Source)

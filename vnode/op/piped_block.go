@@ -37,8 +37,8 @@ const ResyncPathFlag id.Cluster = 1 << 63
 type PipedBlock struct {
 	ShippedBlock // the Table, the encoded Block, its Header and its Newest version
 	// Path lists the clusters that have the block, starting with the one where it was written.
-	// For a block that a resync sends, see ResyncPathFlag. In the log of a cluster, release
-	// 0.5.0 marked some blocks by ending the path with that cluster. The mark has no meaning now.
+	// For a block that a resync sends, see ResyncPathFlag. In the log of a cluster, the path of
+	// a block from before level 6 may end with that cluster. That mark has no meaning.
 	Path []id.Cluster
 }
 

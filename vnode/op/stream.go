@@ -53,7 +53,7 @@ type StreamCheckpoint struct {
 	//
 	// Otherwise it is zero.
 	Horizon Position `json:",omitzero"`
-	// Omitted lists the clusters whose rows a source of release 0.5.0 or earlier did not forward, because
+	// Omitted lists the clusters whose rows a source before level 6 did not forward, because
 	// they had their own pipes to the sink. A later source resyncs once, and clears the list.
 	Omitted      []id.Cluster  `json:",omitempty"`
 	LastDelivery hlc.Timestamp `json:"Heard"` // time of the last delivery

@@ -6,7 +6,7 @@
 //
 // Invariant: the public half is a secret of the cluster too. A sealed State does not reveal it, so write
 // access to a backup is not enough to forge one. A State holds the hash of its backup's manifest, so it fits no
-// other backup. Only a State of release 0.4.0 lacks that hash.
+// other backup. Only a State that was sealed before level 5 can lack that hash.
 package rebuild
 
 import (
@@ -45,7 +45,7 @@ type State struct {
 	Streams  []string          // CREATE STREAM statements
 	Alarms   []string          `json:",omitempty"` // CREATE ALARM statements
 	Records  Records
-	// ManifestSum is the backup.Rebuild.ManifestSum of the backup. It is empty if release 0.4.0 took part in the backup.
+	// ManifestSum is the backup.Rebuild.ManifestSum of the backup. It is empty in an older seal, which is not bound.
 	ManifestSum []byte `json:",omitempty"`
 }
 

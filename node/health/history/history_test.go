@@ -56,7 +56,7 @@ func TestHistoryOutlivesBothHosts(t *testing.T) {
 		r := newRecorder(dir, 1)
 		r.config.Hosts = func() (id.Host, map[id.Host]id.UUID) { return 1, map[id.Host]id.UUID{2: {2}, 3: {3}} }
 		r.config.Call = func(ctx context.Context, to id.UUID, _ string, _ []byte) ([]byte, error) {
-			if to[0] == 3 { // release 0.1.0
+			if to[0] == 3 { // a response without the newer fields
 				return []byte(`{"rows_per_second":5,"writes":0,"mean_write_ns":0,"longest_write_ns":0,"used_bytes":8,"lag_entries":99}`), nil
 			}
 			if time.Now().After(freezes) {

@@ -36,8 +36,8 @@ func Stored(v *meta.View) certs.Names { return certs.ParseNames(v.Setting(conf.C
 // Served returns the names that a host with the configuration c serves.
 func Served(v *meta.View, c conf.Config) certs.Names { return Stored(v).With(c.CertificateNames()...) }
 
-// CheckAddable returns an error if the cluster cannot get the names that ca lacks, because a host may still
-// run release 0.4.0. The view of a machine that is in no cluster allows them.
+// CheckAddable returns an error if the cluster cannot get the names that ca lacks, because it stores
+// none below level.Fifth. The view of a machine that is in no cluster allows them.
 func CheckAddable(v *meta.View, ca *certs.CA, names certs.Names) error {
 	added := ca.Lacks(names)
 	if len(added) > 0 && v.Level != level.None && !v.Level.Has(level.Fifth) {

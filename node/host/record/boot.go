@@ -30,8 +30,8 @@ func IsNewBoot(dataDir string) (bool, error) {
 		return string(settled) != current, err
 	}
 
-	// The directory is new, or from release 0.6.0 or earlier. Only a crash file can then reveal a boot. It has
-	// another boot ID, or a mark before the ID if that release had yet to finish its wait after a power cut.
+	// The directory is new, or older than the boot file. Only a crash file can then reveal a boot. It has
+	// another boot ID, or a mark before the ID if the process had yet to finish its wait after a power cut.
 	crash, err := os.ReadFile(filepath.Join(dataDir, crashFileName))
 	isNew := !errors.Is(err, fs.ErrNotExist) && !strings.HasPrefix(string(crash), current+" ")
 	content := current

@@ -27,10 +27,10 @@ func TestBootIsNewUntilSettled(t *testing.T) {
 		name, file, content string
 		want                bool
 	}{
-		{"new host, or orderly stop of 0.6.0", "other", "", false},
-		{"kill of 0.6.0", crashFileName, current + " 0\n", false},
-		{"power cut under 0.6.0", crashFileName, "earlier 0\n", true},
-		{"unfinished wait of 0.6.0", crashFileName, "!" + current + " 0\n", true},
+		{"new host, or orderly stop before the boot file", "other", "", false},
+		{"kill before the boot file", crashFileName, current + " 0\n", false},
+		{"power cut before the boot file", crashFileName, "earlier 0\n", true},
+		{"unfinished wait before the boot file", crashFileName, "!" + current + " 0\n", true},
 		{"restart", bootFileName, current, false},
 		{"boot", bootFileName, "earlier", true},
 		{"lost content", bootFileName, "", true},

@@ -158,9 +158,9 @@ func TestLineagesSurviveGarbledPage(t *testing.T) {
 			s.save()
 		}
 
-		// Release 0.4.0 reads only this file, in this way.
+		// The file is complete by itself.
 		if content, err := checkfile.Read(s.path, lineagesMagic); strings.Count(string(content), `"Highest":10`) != peers {
-			t.Errorf("after a downgrade: %s, %v", content, err)
+			t.Errorf("the file alone: %s, %v", content, err)
 		}
 
 		if err := os.WriteFile(filepath.Join(dir, garbled), bytes.Repeat([]byte{0xa5}, 4096), 0o600); err != nil {

@@ -166,7 +166,7 @@ func TestPeakIsNotBelowMean(t *testing.T) {
 	day := fmt.Sprintf(" FROM history.oven WHERE _rowts >= %d AND _rowts < %d", p.at(1), p.at(2))
 	p.CheckCells("SELECT AVG(setpoint), MAX("+peak+")"+day, "170 220")
 
-	// Release 0.4.0 stored no maximum for an hour without values.
+	// An older summary has no maximum for an hour without values.
 	p.Exec("DROP STREAM hourly")
 	child := p.Query("SELECT TAGS tbname FROM history.oven").Text(0, 0)
 	p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))

@@ -56,7 +56,7 @@ func TestLinesAreKeptApart(t *testing.T) {
 	checkCells(t, c, "SELECT v FROM e.metrics__influx", "9")
 }
 
-// Release 0.3.0 has put the series "a.b" of a restored database into a_b. Only that series stays there.
+// A database that was restored at level 3 has the series "a.b" in a_b. Only that series stays there.
 func TestLinesContinueInRestoredTables(t *testing.T) {
 	t.Parallel()
 	h, c := testhost.Single(t)

@@ -79,7 +79,7 @@ func TestCopiesOfOneRow(t *testing.T) {
 	}
 }
 
-// In release 0.5.0, B > C left out the rows of A, and only listed A in its stream checkpoint.
+// At level 5, B > C left out the rows of A, and only listed A in its stream checkpoint.
 func TestOmittedRowsAreSentByOneResync(t *testing.T) {
 	w := joinClusters(t, "AB BC")
 	mustDo(t, w, "insert A p p 5 1 255\nship A B\nstop B C")
