@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/setup"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -44,7 +45,7 @@ func burn(t *testing.T, h *programs.Process) {
 	programs.Wipe(t, h)
 	own := regexp.MustCompile(`(?m)^(fqdn|bind|serverPort|httpPort|gossipPort|dataDir|logDir) .*\n`)
 	vtest.Must(t, os.WriteFile(h.Conf, bytes.Join(own.FindAll(contentOf(t, h.Conf), -1), nil), 0o600))
-	vtest.Must(t, os.RemoveAll(filepath.Join(h.Dir, caKeyName)))
+	vtest.Must(t, os.RemoveAll(filepath.Join(h.Dir, setup.CAKeyName)))
 }
 
 func contentOf(t *testing.T, path string) []byte {
@@ -347,7 +348,7 @@ func TestRebuildRestoresTheCA(t *testing.T) {
 	h.Stop()
 	vtest.Must(t, startHost(t, h).SetSetting(t.Context(), conf.SessionSeed, "77"))
 	session := mqttClientID(t, h, "pumps")
-	ca, key := contentOf(t, filepath.Join(h.Dir, caKeyName)), newRecoveryKey(t, h)
+	ca, key := contentOf(t, filepath.Join(h.Dir, setup.CAKeyName)), newRecoveryKey(t, h)
 	code, stream, log := runPiped(t, "", "backup", "-c", h.Conf, "-")
 	if code != 0 || strings.Contains(stream, "PRIVATE KEY") {
 		t.Fatalf("exit code %d, or the CA is not encrypted: %s", code, log)

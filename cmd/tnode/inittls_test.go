@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/setup"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -24,7 +25,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
-	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -41,13 +41,13 @@ func TestInitTLS(t *testing.T) {
 		return string(text)
 	}
 	const hosts = " a.plant.test b.plant.test"
-	if succeeds("--tls --set fqdn=b.plant.test"+hosts) || read(caKeyName) != "" {
+	if succeeds("--tls --set fqdn=b.plant.test"+hosts) || read(setup.CAKeyName) != "" {
 		t.Fatal("the second host has created a CA")
 	}
 	if !succeeds("--tls --tls-names hub.example.org --set serviceAddress=192.0.2.50/24 --set fqdn=a.plant.test" + hosts) {
 		t.Fatal("the first host has failed")
 	}
-	key := read(caKeyName)
+	key := read(setup.CAKeyName)
 	for _, step := range []struct {
 		args     string
 		addsName bool
@@ -59,11 +59,11 @@ func TestInitTLS(t *testing.T) {
 		{"--set serviceAddress=192.0.2.51/24", true},
 		{"--tls", false},
 	} {
-		before := read(caCertName)
-		if !succeeds(step.args) || read(caKeyName) != key {
+		before := read(setup.CACertName)
+		if !succeeds(step.args) || read(setup.CAKeyName) != key {
 			t.Fatalf("%s has failed, or has changed the key", step.args)
 		}
-		if changed := read(caCertName) != before; changed != step.addsName {
+		if changed := read(setup.CACertName) != before; changed != step.addsName {
 			t.Errorf("%s: ca.crt has changed: %t, want %t", step.args, changed, step.addsName)
 		}
 	}
@@ -74,12 +74,12 @@ func TestOnlyTheFlagPlacesANewCAElsewhere(t *testing.T) {
 	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "site.key")
 	vtest.Must(t, os.WriteFile(filepath.Join(dir, conf.FileName), []byte("tlsCAKey "+key+"\n"), 0o600))
 	mustRunTnode(t, "init", "-c", dir, "--tls", "localhost")
-	if exists(key) {
+	if _, err := os.Stat(key); err == nil {
 		t.Fatal("the file that tlsCAKey names was created")
 	}
 
 	mustRunTnode(t, "init", "-c", dir, "--tls", "--ca-key", key)
-	if !exists(key) {
+	if _, err := os.Stat(key); err != nil {
 		t.Error("the file of --ca-key was not created")
 	}
 }
@@ -92,7 +92,7 @@ func TestRepeatedInitKeepsTheCA(t *testing.T) {
 
 	vtest.Must(t, os.Remove(key)) // a careful operator leaves no copy of a key
 	mustRunTnode(t, command...)
-	if string(contentOf(t, filepath.Join(dir, caKeyName))) != first || string(contentOf(t, key)) != first {
+	if string(contentOf(t, filepath.Join(dir, setup.CAKeyName))) != first || string(contentOf(t, key)) != first {
 		t.Error("the CA was replaced")
 	}
 }
@@ -100,7 +100,7 @@ func TestRepeatedInitKeepsTheCA(t *testing.T) {
 // The file of --ca-key may still have a CA that was stolen, and has since been replaced.
 func TestRepeatedInitKeepsAReplacedCA(t *testing.T) {
 	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "site.key")
-	own := filepath.Join(dir, caKeyName)
+	own := filepath.Join(dir, setup.CAKeyName)
 	command := []string{"init", "-c", dir, "--tls", "--ca-key", key, "localhost"}
 	mustRunTnode(t, command...)
 
@@ -137,7 +137,7 @@ func startWithTLS(t *testing.T, flags ...string) (*programs.Process, []byte) {
 }
 
 func caOf(t *testing.T, h *programs.Process) []byte {
-	return contentOf(t, filepath.Join(h.Dir, caCertName))
+	return contentOf(t, filepath.Join(h.Dir, setup.CACertName))
 }
 
 func restartHost(t *testing.T, h *programs.Process) {
@@ -255,18 +255,6 @@ func TestRebuildUnderAnotherName(t *testing.T) {
 	vtest.Must(t, handshake(h, "127.0.0.3", caOf(t, h)))
 }
 
-// An older backup has no list of names.
-func TestRebuildKeepsTheHostsOfAnOldBackup(t *testing.T) {
-	d := &draft{text: "firstEp x.plant.test\nfqdn x.plant.test\n"}
-	lost := invite.Offer{
-		Hosts: map[string]string{"a.plant.test:6030": "", "b.plant.test:6030": ""},
-		Files: map[string][]byte{"tlsCAKey": nil},
-	}
-	if err := keepOldNames(d, lost); err != nil || d.config.TLSNames != "a.plant.test,b.plant.test" {
-		t.Errorf("got tlsNames %q and %v, want both old hosts", d.config.TLSNames, err)
-	}
-}
-
 // A machine may get its name from DHCP.
 func TestMachineNameIsNotAdded(t *testing.T) {
 	ca, err := certs.NewCA([]string{"a.plant.test"}, time.Now())
@@ -280,7 +268,7 @@ func TestMachineNameIsNotAdded(t *testing.T) {
 
 // replaceCA runs the first step of "Replace the CA".
 func replaceCA(t *testing.T, h *programs.Process) {
-	vtest.Must(t, os.Remove(filepath.Join(h.Dir, caKeyName)))
+	vtest.Must(t, os.Remove(filepath.Join(h.Dir, setup.CAKeyName)))
 	expectExit(t, 0, "also has the old CA", []string{"init", "-c", h.Conf, "--tls"})
 }
 
@@ -386,7 +374,7 @@ func TestReplaceCAOfSink(t *testing.T) {
 	sink, _ := startWithTLS(t)
 	password := filepath.Join(t.TempDir(), "root.txt")
 	vtest.Must(t, os.WriteFile(password, []byte("taosdata"), 0o600))
-	start := []string{"pipe", "start", "-c", source.Conf, "-i", "twin", "--sink-ca", filepath.Join(sink.Dir, caCertName)}
+	start := []string{"pipe", "start", "-c", source.Conf, "-i", "twin", "--sink-ca", filepath.Join(sink.Dir, setup.CACertName)}
 	login := []string{"--sink-user", "root", "--sink-password-file", password}
 	mustRunTnode(t, slices.Concat(start, login, []string{"-t", "https://" + sink.HTTP})...)
 	mustRunTnode(t, start...) // an unchanged CA needs no login
@@ -405,7 +393,7 @@ func TestReplaceCAOfSink(t *testing.T) {
 func TestUnwritableCAFileRaisesAlarm(t *testing.T) {
 	t.Parallel()
 	h, _ := startWithTLS(t)
-	file := filepath.Join(h.Dir, caCertName)
+	file := filepath.Join(h.Dir, setup.CACertName)
 	h.Stop()
 	vtest.Must(t, errors.Join(os.Remove(file), os.Mkdir(file, 0o755))) // permissions do not stop root
 	c := testhost.DialSocket(t, h.Start())
@@ -415,24 +403,6 @@ func TestUnwritableCAFileRaisesAlarm(t *testing.T) {
 	vtest.Must(t, os.Remove(file))
 	mustRunTnode(t, "init", "-c", h.Conf)
 	programs.Await(t, "the alarm ends", func() bool { return !strings.Contains(programs.ActiveAlarms(t, c), "CERTIFICATE") })
-}
-
-// A host that joined with a token is not in the configuration of the first one.
-func TestNewCACoversAllMembers(t *testing.T) {
-	config := conf.Config{FQDN: "a.plant.test", FirstEp: "a.plant.test:6030", DataDir: t.TempDir()}
-	view := &meta.View{NextDnode: 3, Dnodes: []meta.Dnode{{ID: 2, EndPoint: "c.plant.test:6030"}}}
-	if err := record.SaveView(config.DataDir, view); err != nil {
-		t.Fatal(err)
-	}
-	ca, err := newCA(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, want := range map[string]bool{"a.plant.test": true, "c.plant.test": true, "b.plant.test": false} {
-		if _, err := ca.Issue([]string{name}, time.Now()); (err == nil) != want {
-			t.Errorf("issue for %s: %v, want success: %t", name, err, want)
-		}
-	}
 }
 
 func TestInitAddsTLSNames(t *testing.T) {

@@ -1,39 +1,92 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
-	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
-	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
+	"github.com/tarbitrator/tarbitrator/cli/setup"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/certs"
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/internal/owner"
-	"github.com/tarbitrator/tarbitrator/internal/textfile"
-	"github.com/tarbitrator/tarbitrator/node"
-	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// This file has what tnode init and tnode join share. Both edit a draft of the configuration in
-// memory, save it once everything is checked, and start the service.
+// This file defines the flags of tnode init, tnode invite and tnode join. Package cli/setup does the work.
 
-// setupFlags returns the flags that a draft reads.
+func initCommand() *cli.Command {
+	return &cli.Command{
+		Name: "init", Usage: "configure and start the first host of a cluster", ArgsUsage: "[HOST [HOST]]",
+		Description: "List this host, and then the second one. The command prints the line with which the second host joins.\n" +
+			"On a terminal, it asks for the hosts, the arbitrator and TLS if you omit them. " +
+			"On a configured host, it changes only what you give.",
+		Flags: append([]cli.Flag{
+			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
+			&cli.StringFlag{
+				Name: "service-address",
+				Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; " +
+					"clients connect to it, and it moves to the other host in a failover",
+			},
+			&cli.BoolFlag{
+				Name:  "tls",
+				Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate",
+			},
+			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
+			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; if it is missing, this host's CA is put there"},
+			&cli.StringFlag{
+				Name:  "enrol-key",
+				Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)",
+			},
+			&cli.StringFlag{
+				Name:  "name",
+				Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one",
+			},
+			&cli.StringFlag{
+				Name: "from",
+				Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; " +
+					"the hosts and all flags default to the saved ones",
+			},
+			recoveryKeyFlag("on a terminal, --from asks for it"),
+			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
+		}, setupFlags()...),
+		Action: func(c *cli.Context) error { return withSetupExitCode(setupTool(c).Init(c.Context)) },
+	}
+}
+
+func inviteCommand() *cli.Command {
+	return &cli.Command{
+		Name: "invite", Usage: "print the command with which another host joins this cluster",
+		Description: "Run it as root on any running data host. " +
+			"The token admits one host within an hour, and revokes the previous token.\n" +
+			"Keep it secret until it is used, because a host has full control of the cluster.",
+		Flags:  []cli.Flag{localConfigFlag()},
+		Action: withoutArguments(func(c *cli.Context) error { return withSetupExitCode(setupTool(c).Invite(c.Context)) }),
+	}
+}
+
+func joinCommand() *cli.Command {
+	return &cli.Command{
+		Name: "join", Usage: "add this host to a cluster, or replace a dead host", ArgsUsage: "HOST TOKEN",
+		Description: "tnode init and tnode invite print this command. " +
+			"It copies the settings, keys and CA of HOST, and starts this host.\n" +
+			"You can repeat it after an interruption. On a member of the cluster, it only updates those files.",
+		Flags: append([]cli.Flag{
+			&cli.BoolFlag{
+				Name:  "replace",
+				Usage: "take the place of the dead host with this machine's name; the cluster then refuses its old data directory",
+			},
+		}, setupFlags()...),
+		Action: func(c *cli.Context) error {
+			if c.NArg() != 2 {
+				return usage(c, errors.New("expected HOST and TOKEN: run tnode invite on a host of the cluster"), false)
+			}
+			return withSetupExitCode(setupTool(c).Join(c.Context, c.Args().Get(0), c.Args().Get(1)))
+		},
+	}
+}
+
+// setupFlags returns the flags that tnode init and tnode join share.
 func setupFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.GenericFlag{
@@ -49,259 +102,62 @@ func setupFlags() []cli.Flag {
 	}
 }
 
-// flagSettings returns the settings that the command line gives directly.
-func flagSettings(c *cli.Context) (settings []conf.Setting) {
-	for _, f := range []struct{ flag, key string }{
-		{"arbitrator", "arbitrator"},
-		{"service-address", "serviceAddress"},
-		{"enrol-key", "enrolKey"},
-		{"name", "clusterName"},
-	} {
-		if value := c.String(f.flag); value != "" {
-			settings = append(settings, conf.Setting{Key: f.key, Value: value})
-		}
+// setupTool returns the Tool for the command line. A flag that the command lacks has its zero value.
+func setupTool(c *cli.Context) *setup.Tool {
+	options := setup.Options{
+		ConfigFile:     configFile(c.String("config")),
+		Hosts:          c.Args().Slice(),
+		NoStart:        c.Bool("no-start"),
+		Name:           c.String("name"),
+		Arbitrator:     c.String("arbitrator"),
+		ServiceAddress: c.String("service-address"),
+		EnrolKey:       c.String("enrol-key"),
+		TLS:            c.Bool("tls"),
+		TLSNames:       c.String("tls-names"),
+		CAKey:          c.String("ca-key"),
+		From:           c.String("from"),
+		WithoutKey:     c.Bool("without-key"),
+		Replace:        c.Bool("replace"),
+		IsSet:          c.IsSet,
+	}
+	if lines, ok := c.Generic("set").(*textList); ok {
+		options.Set = *lines
 	}
 
-	for _, line := range *c.Generic("set").(*textList) {
-		key, value, _ := strings.Cut(line, "=")
-		settings = append(settings, conf.Setting{Key: key, Value: value})
-	}
-	return settings
-}
-
-// A draft is an edited configuration file, with the key and certificate files that it needs.
-type draft struct {
-	path     string // absolute
-	text     string
-	config   conf.Config       // parsed from text by set
-	warnings []string          // of the parser
-	files    map[string][]byte // by path; only those that end in .crt are public
-	systemd  bool              // the command manages the service tnoded
-
-	inheritedNames  certs.Names // those that the inviting or the lost cluster has had
-	addedNames      certs.Names // those that useCA has added to the CA
-	withheldNames   certs.Names // those of addedNames that clients cannot use
-	keepsOutgoingCA bool        // see outgoingCA
-}
-
-// openDraft reads the configuration file. If there is none, it starts from the template.
-func openDraft(c *cli.Context) (*draft, error) {
-	path, err := filepath.Abs(configFile(c.String("config")))
-	if err != nil {
-		return nil, fmt.Errorf("find configuration: %w", err)
-	}
-
-	d := &draft{path: path, files: map[string][]byte{}}
-	err = d.asOwner(func() error {
-		text, err := textfile.ReadFile(path)
-		d.text = cmp.Or(text, conf.File())
-		return err
-	})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read configuration: %w", err)
-	}
-
-	if path == conf.DefaultFile && !c.Bool("no-start") {
-		d.systemd = exists("/run/systemd/system") && systemctl(c.Context, "cat", "tnoded") == nil
-	}
-	if d.systemd && os.Geteuid() != 0 {
-		return nil, errors.New("only root can configure and start the service; try sudo")
-	}
-	if err := checkConfigDir(filepath.Dir(path)); err != nil {
-		return nil, fmt.Errorf("nothing was written: %w", err)
-	}
-	return d, nil
-}
-
-// checkConfigDir returns an error if dir is not writable, or would be lost with its container. Saving
-// is too late to find that out, because tnode join has then spent its token.
-func checkConfigDir(dir string) error {
-	if err := mounts.CheckVolume(dir); err != nil {
-		return err
-	}
-	if err := unix.Access(dir, unix.W_OK); errors.Is(err, unix.EROFS) || errors.Is(err, unix.EACCES) {
-		return fmt.Errorf("write to directory %s: %w: run this command as root; in a container, also mount it without :ro", dir, err)
-	}
-	return nil // save creates a missing directory
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
-// set applies settings, and validates the result. It keeps the other lines of the file.
-func (d *draft) set(settings ...conf.Setting) (err error) {
-	d.text = conf.Edit(d.text, settings...)
-	if d.config, d.warnings, err = node.ParseConfig(d.path, strings.NewReader(d.text)); err != nil {
-		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
-	}
-	return nil
-}
-
-// unset returns those of defaults whose key has no line in d.
-func (d *draft) unset(defaults ...conf.Setting) []conf.Setting {
-	return slices.DeleteFunc(defaults, func(s conf.Setting) bool { return conf.IsSet(d.text, s.Key) })
-}
-
-// isMember reports whether this host has bootstrapped or joined a cluster.
-func (d *draft) isMember() bool {
-	self, err := record.ReadIdentity(d.config.DataDir)
-	return err == nil && self.Cluster != 0
-}
-
-// stopUnlessMember stops a service that still waits for a cluster with an earlier configuration.
-// When a member restarts is the operator's decision.
-func (d *draft) stopUnlessMember(c *cli.Context) error {
-	if !d.systemd || d.isMember() {
-		return nil
-	}
-	return systemctl(c.Context, "stop", "tnoded")
-}
-
-// save writes each file atomically, and the configuration last. It reports whether any has changed.
-func (d *draft) save() (changed bool, err error) {
-	if _, rebuilds := d.files[d.markerPath()]; !rebuilds && !d.isMember() { // a rebuild was given up
-		if err := d.removeMarker(); err != nil {
-			return false, err
-		}
-	}
-
-	for path, text := range d.files {
-		changed = changed || !hasContent(path, text)
-		if err := d.saveFile(path, text); err != nil {
-			return false, err
-		}
-	}
-
-	// The configuration names the other files, so it is written when they exist.
-	changed = changed || !hasContent(d.path, []byte(d.text))
-	return changed, d.asOwner(func() error { return replaceFile(d.path, d.text) })
-}
-
-// asOwner runs f as the owner of the configuration directory. If that is the service's user, as in the image, its
-// links and its configuration could otherwise make root read or overwrite any file.
-func (d *draft) asOwner(f func() error) error { return owner.Do(filepath.Dir(d.path), f) }
-
-// saveFile writes one of d.files, so that the service can read it.
-func (d *draft) saveFile(path string, text []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	if filepath.Dir(path) != filepath.Dir(d.path) { // the file of --ca-key, which only root reads
-		return checkfile.Replace(path, text)
-	}
-
-	return d.asOwner(func() error {
-		if filepath.Ext(path) == ".crt" {
-			return replaceFile(path, string(text))
-		}
-		if err := checkfile.Replace(path, text); err != nil { // mode 0600
-			return err
-		}
-		return owner.GiveKey(d.config.DataDir, path)
-	})
-}
-
-func hasContent(path string, want []byte) bool {
-	text, err := os.ReadFile(path)
-	return err == nil && bytes.Equal(text, want)
-}
-
-// saveAndStart saves d, and reports whether the host now serves with it. Otherwise it prints the next step.
-func (d *draft) saveAndStart(c *cli.Context) (serving bool, err error) {
-	for _, w := range d.warnings {
-		fmt.Fprintf(c.App.ErrWriter, "%s: %s\n", d.path, w)
-	}
-
-	changed, err := d.save()
-	if err != nil {
-		return false, fmt.Errorf("write configuration: %w", err)
-	}
-	fmt.Fprintf(c.App.Writer, "Saved to %s. This host is %s.\n", d.path, d.config.EndPoint())
-	d.adviseOnNames(c.App.Writer)
-
-	if !d.systemd {
-		fmt.Fprintf(c.App.Writer, "Next, start or restart it, with your service manager or with: tnode start -c %s\n", d.path)
-		return false, nil
-	}
-	if err := d.stopUnlessMember(c); err != nil {
-		return false, err
-	}
-
-	wasRunning := systemctl(c.Context, "is-active", "tnoded") == nil
-	// Enabling also runs the generator that grants the capabilities for serviceAddress.
-	if err := systemctl(c.Context, "enable", "--now", "--no-block", "tnoded"); err != nil {
-		return false, err
-	}
-
-	if wasRunning && changed {
-		fmt.Fprintln(c.App.Writer, `If another host must keep serving, wait until tnode status lists this one under "may fail".`)
-		fmt.Fprintln(c.App.Writer, "Next, run: systemctl restart tnoded")
-		return false, nil
-	}
-	err = awaitServing(c.Context, d.config)
-	return err == nil, err
-}
-
-func systemctl(ctx context.Context, args ...string) error {
-	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
-	}
-	return nil
-}
-
-const (
-	startTimeout      = 30 * time.Second
-	startPollInterval = 100 * time.Millisecond
-)
-
-// awaitServing waits until the local host is a member and accepts statements.
-func awaitServing(ctx context.Context, config conf.Config) error {
-	for deadline := time.Now().Add(startTimeout); ; {
-		_, err := localStatus(ctx, config)
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(deadline) || loop.Pause(ctx, startPollInterval) != nil {
-			return fmt.Errorf("tnoded does not serve yet: %w\nSee tnode doctor and journalctl -u tnoded, and then repeat this command", err)
-		}
+	return &setup.Tool{
+		Options:      options,
+		Out:          c.App.Writer,
+		Log:          c.App.ErrWriter,
+		RecoveryKey:  func() (string, error) { return readRecoveryKey(c) },
+		SocketClient: socketClient,
+		DialRunning:  func() (*client.Client, conf.Config, error) { return dialLocal(c) },
 	}
 }
 
-func localStatus(ctx context.Context, config conf.Config) (*client.Status, error) {
-	local, err := socketClient(config)
-	if err != nil {
-		return nil, err
+// withSetupExitCode adds an exit code to an error of package setup.
+func withSetupExitCode(err error) error {
+	if mistake, ok := errors.AsType[*setup.UsageError](err); ok {
+		return &exitError{exitUsage, mistake}
 	}
-	defer local.Close()
-	return local.Status(ctx, config.EndPoint())
+	if errors.Is(err, setup.ErrToken) {
+		return withExitCode(err)
+	}
+	return err
 }
 
-// replaceFile rewrites a file atomically. It keeps the mode, and as root also the owner.
-func replaceFile(path, text string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
+func recoveryKeyFlag(effect string) cli.Flag {
+	return &cli.StringFlag{
+		Name:  "recovery-key",
+		Usage: "`FILE` with the key that tnode backup schedule has printed; " + effect,
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), conf.FileName+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
+}
 
-	mode := fs.FileMode(0o644)
-	if info, err := os.Stat(path); err == nil {
-		mode = info.Mode().Perm()
-		if old, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
-			if err := f.Chown(int(old.Uid), int(old.Gid)); err != nil {
-				return err
-			}
-		}
+func readRecoveryKey(c *cli.Context) (string, error) {
+	switch {
+	case c.IsSet("recovery-key"):
+		return cmdline.ReadPasswordFile(c.String("recovery-key"))
+	case term.IsTerminal(int(os.Stdin.Fd())):
+		return cmdline.AskPassword(c.Context, "Recovery key: ")
 	}
-
-	_, err = f.WriteString(text)
-	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return checkfile.Rename(f.Name(), path)
+	return "", errors.New("expected the key that tnode backup schedule has printed: add --recovery-key FILE")
 }

@@ -1,4 +1,4 @@
-package main
+package setup
 
 import (
 	"bufio"
@@ -10,11 +10,9 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
 	"github.com/tarbitrator/tarbitrator/cli/doctor"
@@ -27,112 +25,76 @@ import (
 
 // This file implements tnode init, which configures and starts the first host of a cluster.
 
-func initCommand() *cli.Command {
-	return &cli.Command{
-		Name: "init", Usage: "configure and start the first host of a cluster", ArgsUsage: "[HOST [HOST]]",
-		Description: "List this host, and then the second one. The command prints the line with which the second host joins.\n" +
-			"On a terminal, it asks for the hosts, the arbitrator and TLS if you omit them. " +
-			"On a configured host, it changes only what you give.",
-		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
-			&cli.StringFlag{
-				Name: "service-address",
-				Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; " +
-					"clients connect to it, and it moves to the other host in a failover",
-			},
-			&cli.BoolFlag{
-				Name:  "tls",
-				Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate",
-			},
-			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
-			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; if it is missing, this host's CA is put there"},
-			&cli.StringFlag{
-				Name:  "enrol-key",
-				Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)",
-			},
-			&cli.StringFlag{
-				Name:  "name",
-				Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one",
-			},
-			&cli.StringFlag{
-				Name: "from",
-				Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; " +
-					"the hosts and all flags default to the saved ones",
-			},
-			recoveryKeyFlag("on a terminal, --from asks for it"),
-			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
-		}, setupFlags()...),
-		Action: initHost,
-	}
-}
-
-func initHost(c *cli.Context) error {
-	d, err := openDraft(c)
+// Init configures this host as the first one of a cluster, or changes its configuration, and starts it.
+// With Options.From, it rebuilds a lost site.
+func (t *Tool) Init(ctx context.Context) error {
+	d, err := openDraft(ctx, t)
 	if err != nil {
 		return err
 	}
-	if err := d.readEnrolKey(c); err != nil {
+	if err := d.readEnrolKey(); err != nil {
 		return err
 	}
 
-	if c.IsSet("from") {
-		return rebuildSite(c, d)
+	if t.IsSet("from") {
+		return rebuildSite(ctx, d)
 	}
-	if c.IsSet("recovery-key") || c.IsSet("without-key") {
-		return usage(c, errors.New("--recovery-key and --without-key need --from"), false)
+	if t.IsSet("recovery-key") || t.IsSet("without-key") {
+		return usage(errors.New("--recovery-key and --without-key need --from"))
 	}
 
-	if err := applyArguments(c, d); err != nil {
+	if err := applyArguments(ctx, d); err != nil {
 		return err
 	}
-	if err := completeInit(c, d); err != nil {
-		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
+	if err := completeInit(ctx, d); err != nil {
+		return &UsageError{fmt.Errorf("nothing was written: %w", err)}
 	}
 
 	if !d.isFirst() && !d.isMember() {
 		d.systemd = false // it would only wait for CREATE DNODE
 	}
-	serving, err := d.saveAndStart(c)
+	serving, err := d.saveAndStart(ctx)
 	if err != nil {
 		return err
 	}
-	return adviseAfterInit(c, d, serving)
+	return adviseAfterInit(ctx, d, serving)
 }
 
 // applyArguments adds the hosts and the flags of the command line to d.
-func applyArguments(c *cli.Context, d *draft) error {
-	hosts, err := initHosts(c, d)
+func applyArguments(ctx context.Context, d *draft) error {
+	hosts, err := initHosts(d)
 	if err != nil {
 		return err
 	}
-	return applyHosts(c, d, hosts)
+	return applyHosts(ctx, d, hosts)
 }
 
 // applyHosts is applyArguments for given hosts.
-func applyHosts(c *cli.Context, d *draft, hosts []string) error {
-	settings, err := initSettings(c, d, hosts)
+func applyHosts(ctx context.Context, d *draft, hosts []string) error {
+	settings, err := initSettings(ctx, d, hosts)
 	if err != nil {
 		return err
 	}
 	if err := d.set(settings...); err != nil {
 		return err
 	}
-	return d.addTLSNames(c.String("tls-names"))
+	return d.addTLSNames(d.tool.TLSNames)
 }
 
 // readEnrolKey replaces --enrol-key - with a file of d that holds the key from standard input.
-func (d *draft) readEnrolKey(c *cli.Context) error {
-	if c.String("enrol-key") != "-" {
+func (d *draft) readEnrolKey() error {
+	if d.tool.EnrolKey != "-" {
 		return nil
 	}
 	key, _ := textfile.FirstLine(os.Stdin) // after an error, the key is invalid
 	if _, err := conf.ParseKey(key); err != nil {
-		return usage(c, errors.New("--enrol-key: expected the key that tarbitrator key prints, on standard input"), false)
+		return usage(errors.New("--enrol-key: expected the key that tarbitrator key prints, on standard input"))
 	}
 
 	path := filepath.Join(filepath.Dir(d.path), "enrol.key")
 	d.files[path] = []byte(key + "\n")
-	return c.Set("enrol-key", path)
+	d.tool.EnrolKey = path
+	return nil
 }
 
 // enrolKey returns the enrolment key of d, whose file may be unsaved, or zero.
@@ -148,33 +110,33 @@ func (d *draft) enrolKey() ([keyfile.Bytes]byte, error) {
 func (d *draft) isFirst() bool { return d.config.FirstEp == d.config.EndPoint() }
 
 // initHosts returns the data hosts from the arguments or the terminal. A configured host needs none.
-func initHosts(c *cli.Context, d *draft) (hosts []string, err error) {
-	hosts = c.Args().Slice()
+func initHosts(d *draft) (hosts []string, err error) {
+	hosts = d.tool.Hosts
 	isNew := !conf.IsSet(d.text, "firstEp")
-	hasSavedAnswers := c.IsSet("from") && !c.Bool("without-key")
+	hasSavedAnswers := d.tool.IsSet("from") && !d.tool.WithoutKey
 	if isNew && !hasSavedAnswers && term.IsTerminal(int(os.Stdin.Fd())) {
-		if hosts, err = askOmitted(c, hosts); err != nil {
+		if hosts, err = d.tool.askOmitted(hosts); err != nil {
 			return nil, err
 		}
 	}
 
 	switch {
 	case isNew && len(hosts) == 0:
-		return nil, usage(c, errors.New("expected the names of the data hosts"), false)
+		return nil, usage(errors.New("expected the names of the data hosts"))
 	case len(hosts) > 2:
-		return nil, usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with tnode invite",
-			strings.Join(hosts[2:], ", ")), false)
+		return nil, usage(fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with tnode invite",
+			strings.Join(hosts[2:], ", ")))
 	}
 	return hosts, nil
 }
 
 // initSettings returns the settings for up to two hosts and the flags. It detects fqdn and serverPort
 // unless --set gives them.
-func initSettings(c *cli.Context, d *draft, hosts []string) ([]conf.Setting, error) {
-	if err := conf.CheckClusterName(c.String("name")); err != nil {
-		return nil, &exitError{exitUsage, fmt.Errorf("nothing was written: --name: %w", err)}
+func initSettings(ctx context.Context, d *draft, hosts []string) ([]conf.Setting, error) {
+	if err := conf.CheckClusterName(d.tool.Name); err != nil {
+		return nil, &UsageError{fmt.Errorf("nothing was written: --name: %w", err)}
 	}
-	given := flagSettings(c)
+	given := d.tool.settings()
 	if len(hosts) == 0 {
 		return given, nil
 	}
@@ -191,7 +153,7 @@ func initSettings(c *cli.Context, d *draft, hosts []string) ([]conf.Setting, err
 	var err error
 	if i := slices.IndexFunc(given, func(s conf.Setting) bool { return strings.EqualFold(s.Key, "fqdn") }); i >= 0 {
 		own = given[i].Value
-	} else if own, err = localHostName(c.Context, hosts); err != nil {
+	} else if own, err = localHostName(ctx, hosts); err != nil {
 		return nil, err
 	}
 	settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
@@ -202,11 +164,11 @@ func initSettings(c *cli.Context, d *draft, hosts []string) ([]conf.Setting, err
 }
 
 // completeInit checks d against this machine and the network, and adds the CA.
-func completeInit(c *cli.Context, d *draft) error {
+func completeInit(ctx context.Context, d *draft) error {
 	config := d.config
-	if c.IsSet("service-address") {
+	if d.tool.IsSet("service-address") {
 		machines := append(conf.Arbitrators(config.Arbitrator), config.FirstEp, config.SecondEp)
-		if err := checkServiceAddress(c.Context, c.String("service-address"), machines); err != nil {
+		if err := checkServiceAddress(ctx, d.tool.ServiceAddress, machines); err != nil {
 			return fmt.Errorf("--service-address: %w", err)
 		}
 	}
@@ -216,13 +178,13 @@ func completeInit(c *cli.Context, d *draft) error {
 		if err != nil {
 			return err
 		}
-		if err := doctor.ProbeArbitrators(c.Context, config, key); err != nil {
+		if err := doctor.ProbeArbitrators(ctx, config, key); err != nil {
 			return err
 		}
 	}
 
-	if c.Bool("tls") {
-		return d.enableTLS(c.String("ca-key"))
+	if d.tool.TLS {
+		return d.enableTLS(d.tool.CAKey)
 	}
 	if config.TLSCAKey == "" {
 		return nil
@@ -235,18 +197,18 @@ func completeInit(c *cli.Context, d *draft) error {
 }
 
 // adviseAfterInit prints the remaining steps. If the host serves and waits for a second one, they end with a token.
-func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
-	w, config := c.App.Writer, d.config
-	if c.Bool("tls") {
+func adviseAfterInit(ctx context.Context, d *draft, serving bool) error {
+	w, config := d.tool.Out, d.config
+	if d.tool.TLS {
 		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n",
-			filepath.Join(filepath.Dir(d.path), caCertName))
+			filepath.Join(filepath.Dir(d.path), CACertName))
 	}
 
 	if d.isMember() && !serving { // an existing cluster is being reconfigured
 		if d.keepsOutgoingCA {
 			fmt.Fprintln(w, "Until the restart, ca.crt also has the old CA. Give it to all clients first: "+
 				"tnode help operate/tls-and-passwords#replace-the-ca")
-		} else if c.Bool("tls") {
+		} else if d.tool.TLS {
 			fmt.Fprintln(w, "After the restart, this host refuses plain HTTP. "+
 				"Switch such collectors first: tnode help data/collectors#switch-to-tls")
 		}
@@ -264,8 +226,8 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	if config.ServiceAddress == "" {
 		fmt.Fprintln(w, "To give clients one address for both hosts, add --service-address with an unused one, such as 10.0.0.50/24.")
 	}
-	if serving && isOnlyHost(c.Context, config) {
-		return printInvitation(c)
+	if serving && d.tool.isOnlyHost(ctx, config) {
+		return d.tool.Invite(ctx)
 	}
 	if !serving {
 		fmt.Fprintln(w, "Once this host serves, tnode invite prints the command that gives the other host these settings.")
@@ -274,8 +236,8 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 }
 
 // isOnlyHost reports whether the local host knows of no second data host.
-func isOnlyHost(ctx context.Context, config conf.Config) bool {
-	s, err := localStatus(ctx, config)
+func (t *Tool) isOnlyHost(ctx context.Context, config conf.Config) bool {
+	s, err := t.localStatus(ctx, config)
 	return err != nil || !slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Dnode > 1 })
 }
 
@@ -317,12 +279,12 @@ func withoutPort(endPoint string) string {
 }
 
 // askOmitted prompts for the hosts if there are none, and for the essential flags that are not set.
-func askOmitted(c *cli.Context, hosts []string) (_ []string, err error) {
+func (t *Tool) askOmitted(hosts []string) (_ []string, err error) {
 	signal.Reset(os.Interrupt) // a read of the terminal ignores the context, and the command can be repeated
 	in := bufio.NewReader(os.Stdin)
 	ask := func(question string) (line string) {
 		if err == nil {
-			fmt.Fprint(c.App.Writer, question, ": ")
+			fmt.Fprint(t.Out, question, ": ")
 			line, err = in.ReadString('\n')
 		}
 		return strings.TrimSpace(line)
@@ -331,19 +293,18 @@ func askOmitted(c *cli.Context, hosts []string) (_ []string, err error) {
 	if len(hosts) == 0 {
 		hosts = strings.Fields(ask("Names of both data hosts, this one first"))
 	}
-	arbitrator, useTLS := c.String("arbitrator"), c.Bool("tls")
-	if !c.IsSet("arbitrator") && len(hosts) > 1 {
-		arbitrator = ask("Arbitrator host (without one, the cluster is unavailable when a host fails)")
+	if !t.IsSet("arbitrator") && len(hosts) > 1 {
+		t.Arbitrator = ask("Arbitrator host (without one, the cluster is unavailable when a host fails)")
 	}
-	if !c.IsSet("tls") {
+	if !t.IsSet("tls") {
 		answer := ask("Encrypt client connections with TLS? [Y/n]")
-		useTLS = !strings.HasPrefix(strings.ToLower(answer), "n")
+		t.TLS = !strings.HasPrefix(strings.ToLower(answer), "n")
 	}
 
 	if err != nil {
 		return nil, fmt.Errorf("nothing was written: read the answer: %w", err)
 	}
-	return hosts, errors.Join(c.Set("arbitrator", arbitrator), c.Set("tls", strconv.FormatBool(useTLS)))
+	return hosts, nil
 }
 
 // resolveTimeout is the total timeout for DNS lookups.

@@ -1,4 +1,4 @@
-package main
+package setup
 
 import (
 	"bytes"
@@ -25,8 +25,8 @@ import (
 
 // The files of the cluster's CA, which are beside the configuration file.
 const (
-	caKeyName  = "ca.key"
-	caCertName = "ca.crt"
+	CAKeyName  = "ca.key"
+	CACertName = "ca.crt"
 )
 
 // enableTLS adds the CA in the file path, which may be empty, to d. It creates a missing CA only on the
@@ -36,7 +36,7 @@ func (d *draft) enableTLS(path string) error {
 	if _, isUnsaved := d.files[path]; isUnsaved || path == "" {
 		read = d.readCA
 	}
-	own := cmp.Or(d.config.TLSCAKey, filepath.Join(filepath.Dir(d.path), caKeyName))
+	own := cmp.Or(d.config.TLSCAKey, filepath.Join(filepath.Dir(d.path), CAKeyName))
 	ca, err := read(cmp.Or(path, own))
 
 	// The host keeps a CA that it has, because any other would lock out its clients. Since the first
@@ -110,8 +110,8 @@ func newCA(config conf.Config) (*certs.CA, error) {
 // useCA makes the host issue its certificates from ca, and adds the host's names to the file that clients trust.
 // The host passes those names to the cluster when it starts.
 func (d *draft) useCA(ca *certs.CA) error {
-	keyFile := filepath.Join(filepath.Dir(d.path), caKeyName)
-	certFile := filepath.Join(filepath.Dir(d.path), caCertName)
+	keyFile := filepath.Join(filepath.Dir(d.path), CAKeyName)
+	certFile := filepath.Join(filepath.Dir(d.path), CACertName)
 	if d.config.TLSClientCA == certFile {
 		return fmt.Errorf("the CA needs the file %s, which is tlsClientCA: give that another name", certFile)
 	}

@@ -1,6 +1,7 @@
-package main
+package setup
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,11 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
-
 	"github.com/tarbitrator/tarbitrator/cli/backups"
-	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
@@ -43,44 +40,44 @@ func (d *draft) removeMarker() error {
 // rebuildID is the content of both markers. It keeps a repeated command from mixing the backups of two sites.
 func rebuildID(o *backups.Origin) string { return fmt.Sprint(uint64(o.Series)) }
 
-func rebuildSite(c *cli.Context, d *draft) error {
-	origin, err := readOrigin(c)
+func rebuildSite(ctx context.Context, d *draft) error {
+	origin, err := d.tool.readOrigin()
 	if err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
-	if err := d.set(flagSettings(c)...); err != nil { // isMember needs dataDir
+	if err := d.set(d.tool.settings()...); err != nil { // isMember needs dataDir
 		return err
 	}
 
 	if d.isMember() {
-		err = checkResumable(c, d, origin)
+		err = checkResumable(ctx, d, origin)
 	} else {
-		err = startFromOrigin(c, d, origin)
+		err = startFromOrigin(ctx, d, origin)
 	}
 	if err != nil {
 		return err
 	}
 	if !d.systemd && !d.isMember() {
-		fmt.Fprintln(c.App.Writer, "Then repeat this command, which restores the backup.")
+		fmt.Fprintln(d.tool.Out, "Then repeat this command, which restores the backup.")
 		return nil
 	}
 
-	fmt.Fprintf(c.App.Writer, "Restoring the state of %s. Clients are refused until that is done.\n",
+	fmt.Fprintf(d.tool.Out, "Restoring the state of %s. Clients are refused until that is done.\n",
 		origin.Taken.Local().Format(time.DateTime))
-	gaps := restoreOrigin(c, d, origin)
+	gaps := restoreOrigin(ctx, d, origin)
 	if gaps != nil && !errors.As(gaps, new(backups.GapsError)) {
 		return fmt.Errorf("%w\nTo resume the rebuild, repeat this command unchanged", gaps)
 	}
-	return errors.Join(gaps, adviseAfterRebuild(c, d, origin))
+	return errors.Join(gaps, adviseAfterRebuild(ctx, d, origin))
 }
 
 // readOrigin opens the backup with the recovery key, unless the operator has chosen to continue without it.
-func readOrigin(c *cli.Context) (*backups.Origin, error) {
-	askKey := func() (string, error) { return readRecoveryKey(c) }
-	if c.Bool("without-key") {
+func (t *Tool) readOrigin() (*backups.Origin, error) {
+	askKey := t.RecoveryKey
+	if t.WithoutKey {
 		askKey = nil
 	}
-	o, err := backups.New(nil, os.Stderr).ReadOrigin(c.String("from"), askKey)
+	o, err := backups.New(nil, os.Stderr).ReadOrigin(t.From, askKey)
 	if err == nil || o == nil {
 		return o, err
 	}
@@ -90,25 +87,8 @@ func readOrigin(c *cli.Context) (*backups.Origin, error) {
 		", ")))
 }
 
-func recoveryKeyFlag(effect string) cli.Flag {
-	return &cli.StringFlag{
-		Name:  "recovery-key",
-		Usage: "`FILE` with the key that tnode backup schedule has printed; " + effect,
-	}
-}
-
-func readRecoveryKey(c *cli.Context) (string, error) {
-	switch {
-	case c.IsSet("recovery-key"):
-		return cmdline.ReadPasswordFile(c.String("recovery-key"))
-	case term.IsTerminal(int(os.Stdin.Fd())):
-		return cmdline.AskPassword(c.Context, "Recovery key: ")
-	}
-	return "", errors.New("expected the key that tnode backup schedule has printed: add --recovery-key FILE")
-}
-
 // checkResumable returns an error unless this host's cluster is an unfinished rebuild of o.
-func checkResumable(c *cli.Context, d *draft, o *backups.Origin) error {
+func checkResumable(ctx context.Context, d *draft, o *backups.Origin) error {
 	if hasContent(d.markerPath(), []byte(rebuildID(o))) {
 		return nil
 	}
@@ -117,12 +97,12 @@ func checkResumable(c *cli.Context, d *draft, o *backups.Origin) error {
 	if err != nil {
 		return err
 	}
-	cluster, _, err := dialLocal(c)
+	cluster, _, err := d.tool.DialRunning()
 	if err != nil {
 		return fmt.Errorf("nothing was written: this host is already in a cluster: %w", err)
 	}
 	defer cluster.Close()
-	if current, err := cluster.Setting(c.Context, conf.Rebuilding); err != nil || current == rebuildID(o) {
+	if current, err := cluster.Setting(ctx, conf.Rebuilding); err != nil || current == rebuildID(o) {
 		return err
 	}
 	return fmt.Errorf("nothing was written: this host is already in cluster %d. "+
@@ -132,23 +112,23 @@ func checkResumable(c *cli.Context, d *draft, o *backups.Origin) error {
 }
 
 // startFromOrigin configures and starts the first host, after all checks have passed.
-func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
+func startFromOrigin(ctx context.Context, d *draft, o *backups.Origin) (err error) {
 	lost := doctor.LostCluster{ID: o.Cluster}
 	if o.State == nil {
-		err = applyArguments(c, d)
+		err = applyArguments(ctx, d)
 	} else {
 		lost.Hosts = slices.Sorted(maps.Keys(o.State.Host.Hosts))
 		if err := d.set(savedSettings(d, o.State)...); err != nil {
 			return err
 		}
 		lost.Arbitrators = conf.Arbitrators(d.config.Arbitrator)
-		err = applyState(c, d, o.State)
+		err = applyState(ctx, d, o.State)
 	}
 	if err != nil {
 		return err
 	}
 	if !d.isFirst() {
-		return usage(c, errors.New("nothing was written: list this host first"), false)
+		return usage(errors.New("nothing was written: list this host first"))
 	}
 
 	// Check the old addresses and the new ones: a machine of the lost cluster may still run at either.
@@ -158,22 +138,22 @@ func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
 		return err
 	}
 
-	if d.config.Arbitrator != "" && !c.IsSet("arbitrator") {
-		fmt.Fprintf(c.App.Writer, "Using the arbitrator %s. For another one, add --arbitrator.\n", printable.Escape(d.config.Arbitrator))
+	if d.config.Arbitrator != "" && d.tool.Arbitrator == "" {
+		fmt.Fprintf(d.tool.Out, "Using the arbitrator %s. For another one, add --arbitrator.\n", printable.Escape(d.config.Arbitrator))
 	}
-	fmt.Fprintln(c.App.Writer, "Checking that the old hosts are gone.")
-	if err = lost.Check(c.Context, d.config); err == nil {
-		err = completeInit(c, d)
+	fmt.Fprintln(d.tool.Out, "Checking that the old hosts are gone.")
+	if err = lost.Check(ctx, d.config); err == nil {
+		err = completeInit(ctx, d)
 	}
 	if err == nil && !d.systemd { // completeInit allows a new cluster to start its arbitrator later
-		err = doctor.ProbeArbitrators(c.Context, d.config, lost.EnrolKey)
+		err = doctor.ProbeArbitrators(ctx, d.config, lost.EnrolKey)
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
 
 	d.files[d.markerPath()] = []byte(rebuildID(o))
-	_, err = d.saveAndStart(c)
+	_, err = d.saveAndStart(ctx)
 	return err
 }
 
@@ -191,11 +171,11 @@ func savedSettings(d *draft, s *rebuild.State) []conf.Setting {
 }
 
 // applyState gives d the hosts and the key files of the lost cluster. The command line takes precedence.
-func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
-	if c.Args().Present() {
-		err = applyArguments(c, d)
+func applyState(ctx context.Context, d *draft, s *rebuild.State) (err error) {
+	if len(d.tool.Hosts) > 0 {
+		err = applyArguments(ctx, d)
 	} else {
-		err = applySavedHosts(c, d, slices.Sorted(maps.Keys(s.Host.Hosts)))
+		err = applySavedHosts(ctx, d, slices.Sorted(maps.Keys(s.Host.Hosts)))
 	}
 	if err != nil {
 		return err
@@ -204,7 +184,7 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	if err := d.set(d.unset(conf.Setting{Key: "labels", Value: s.Host.Hosts[d.config.EndPoint()]})...); err != nil {
 		return err
 	}
-	if s.Host.OwnCertificate && !d.config.UsesTLS() && !c.Bool("tls") {
+	if s.Host.OwnCertificate && !d.config.UsesTLS() && !d.tool.TLS {
 		return errOwnCertificate
 	}
 	if err := keepOldNames(d, s.Host); err != nil {
@@ -212,10 +192,10 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	}
 
 	files := maps.Clone(s.Host.Files)
-	if c.IsSet("enrol-key") {
+	if d.tool.IsSet("enrol-key") {
 		delete(files, "enrolKey")
 	}
-	if c.IsSet("ca-key") {
+	if d.tool.IsSet("ca-key") {
 		delete(files, "tlsCAKey")
 	}
 	return inheritFiles(d, files)
@@ -239,8 +219,8 @@ func keepOldNames(d *draft, lost invite.Offer) error {
 }
 
 // applySavedHosts makes this machine the first host, whichever it was before.
-func applySavedHosts(c *cli.Context, d *draft, hosts []string) error {
-	if err := applyHosts(c, d, hosts); err != nil {
+func applySavedHosts(ctx context.Context, d *draft, hosts []string) error {
+	if err := applyHosts(ctx, d, hosts); err != nil {
 		return err
 	}
 
@@ -253,18 +233,18 @@ func applySavedHosts(c *cli.Context, d *draft, hosts []string) error {
 }
 
 // restoreOrigin fills the cluster of the local host. Its errors are those of backups.Tool.Rebuild.
-func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
-	if err := awaitServing(c.Context, d.config); err != nil {
+func restoreOrigin(ctx context.Context, d *draft, o *backups.Origin) error {
+	if err := d.tool.awaitServing(ctx, d.config); err != nil {
 		return err
 	}
-	cluster, err := socketClient(d.config)
+	cluster, err := d.tool.SocketClient(d.config)
 	if err != nil {
 		return err
 	}
 	defer cluster.Close()
 
 	// Store the setting before removing the file, so that one of them identifies the cluster after a crash.
-	if err := cluster.SetSetting(c.Context, conf.Rebuilding, rebuildID(o)); err != nil {
+	if err := cluster.SetSetting(ctx, conf.Rebuilding, rebuildID(o)); err != nil {
 		return err
 	}
 	if err := d.removeMarker(); err != nil {
@@ -272,16 +252,16 @@ func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
 	}
 
 	if o.State != nil {
-		for _, given := range flagSettings(c) { // the command line takes precedence
+		for _, given := range d.tool.settings() { // the command line takes precedence
 			key, _ := conf.FindClusterKey(given.Key)
 			delete(o.State.Settings, key.Name)
 		}
 	}
-	return backups.New(cluster, os.Stderr).Rebuild(c.Context, o)
+	return backups.New(cluster, os.Stderr).Rebuild(ctx, o)
 }
 
-func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
-	w := printable.NewWriter(c.App.Writer)
+func adviseAfterRebuild(ctx context.Context, d *draft, o *backups.Origin) error {
+	w := printable.NewWriter(d.tool.Out)
 	var joinFlags []string
 	if o.State == nil {
 		fmt.Fprintln(w, "The databases are restored. Run tnode password, and the steps that tnode doctor lists.")
@@ -296,11 +276,11 @@ func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
 		}
 	}
 
-	if d.config.SecondEp == "" || !isOnlyHost(c.Context, d.config) {
+	if d.config.SecondEp == "" || !d.tool.isOnlyHost(ctx, d.config) {
 		return nil
 	}
 	fmt.Fprintln(w, "All rows have one copy until the second host has joined.")
-	return printInvitation(c, joinFlags...)
+	return d.tool.Invite(ctx, joinFlags...)
 }
 
 // adviseOnState prints what a rebuild has restored from the sealed state s. It then prints the steps that are left to the

@@ -1,4 +1,4 @@
-package main
+package setup
 
 import (
 	"cmp"
@@ -15,8 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -30,20 +28,12 @@ import (
 
 const tokenLifetime = time.Hour
 
-func inviteCommand() *cli.Command {
-	return &cli.Command{
-		Name: "invite", Usage: "print the command with which another host joins this cluster",
-		Description: "Run it as root on any running data host. " +
-			"The token admits one host within an hour, and revokes the previous token.\n" +
-			"Keep it secret until it is used, because a host has full control of the cluster.",
-		Flags:  []cli.Flag{localConfigFlag()},
-		Action: withoutArguments(func(c *cli.Context) error { return printInvitation(c) }),
-	}
-}
+// ErrToken is wrapped, together with the error of the client, if the cluster does not store a new token.
+var ErrToken = errors.New("create a token")
 
-// printInvitation creates a token. Only the command goes to standard output, for scripts.
-func printInvitation(c *cli.Context, joinFlags ...string) error {
-	cluster, config, err := dialLocal(c)
+// Invite creates a token, and prints the command with which another host joins. Only that command goes to Out, for scripts.
+func (t *Tool) Invite(ctx context.Context, joinFlags ...string) error {
+	cluster, config, err := t.DialRunning()
 	if err != nil {
 		return err
 	}
@@ -56,73 +46,54 @@ func printInvitation(c *cli.Context, joinFlags ...string) error {
 	expires := time.Now().Add(tokenLifetime)
 	token, setting, err := invite.NewToken(self.UUID, expires)
 	if err == nil {
-		err = cluster.SetSetting(c.Context, conf.Invitation, setting)
+		err = cluster.SetSetting(ctx, conf.Invitation, setting)
 	}
 	if err != nil {
-		return withExitCode(fmt.Errorf("create a token: %w", err))
+		return fmt.Errorf("%w: %w", ErrToken, err)
 	}
 
 	advice := "Run this on the new host before " + expires.Format("2006-01-02 15:04 MST") + "."
-	if !isOnlyHost(c.Context, config) {
+	if !t.isOnlyHost(ctx, config) {
 		advice += " If it replaces a dead host, add --replace."
 	}
-	fmt.Fprintln(c.App.ErrWriter, advice)
+	fmt.Fprintln(t.Log, advice)
 
 	address := config.EndPoint()
 	if config.ServerPort == conf.DefaultPort {
 		address = config.FQDN
 	}
-	fmt.Fprintln(c.App.Writer, "tnode join", strings.Join(append(joinFlags, address, token.Text()), " "))
+	fmt.Fprintln(t.Out, "tnode join", strings.Join(append(joinFlags, address, token.Text()), " "))
 	return nil
 }
 
-func joinCommand() *cli.Command {
-	return &cli.Command{
-		Name: "join", Usage: "add this host to a cluster, or replace a dead host", ArgsUsage: "HOST TOKEN",
-		Description: "tnode init and tnode invite print this command. " +
-			"It copies the settings, keys and CA of HOST, and starts this host.\n" +
-			"You can repeat it after an interruption. On a member of the cluster, it only updates those files.",
-		Flags: append([]cli.Flag{
-			&cli.BoolFlag{
-				Name:  "replace",
-				Usage: "take the place of the dead host with this machine's name; the cluster then refuses its old data directory",
-			},
-		}, setupFlags()...),
-		Action: join,
-	}
-}
-
-func join(c *cli.Context) error {
-	if c.NArg() != 2 {
-		return usage(c, errors.New("expected HOST and TOKEN: run tnode invite on a host of the cluster"), false)
-	}
-	address := c.Args().First()
+// Join adds this host to the cluster of the host at address, which has issued the token, and starts it.
+func (t *Tool) Join(ctx context.Context, address, tokenText string) error {
 	if withoutPort(address) == address {
 		address = net.JoinHostPort(address, fmt.Sprint(conf.DefaultPort))
 	}
-	token, err := invite.ParseToken(c.Args().Get(1))
+	token, err := invite.ParseToken(tokenText)
 	if err != nil {
-		return usage(c, err, false)
+		return usage(err)
 	}
 
-	d, err := openDraft(c)
+	d, err := openDraft(ctx, t)
 	if err != nil {
 		return err
 	}
-	if err := acceptInvitation(c, d, address, token); err != nil {
+	if err := acceptInvitation(ctx, d, address, token); err != nil {
 		return fmt.Errorf("join: %w", err)
 	}
-	if serving, err := d.saveAndStart(c); err != nil || !serving {
+	if serving, err := d.saveAndStart(ctx); err != nil || !serving {
 		return err
 	}
-	fmt.Fprintln(c.App.Writer, "This host has joined. tnode status shows when it has all rows, and tnode doctor lists what is left to do.")
+	fmt.Fprintln(t.Out, "This host has joined. tnode status shows when it has all rows, and tnode doctor lists what is left to do.")
 	return nil
 }
 
 // acceptInvitation registers this host with the cluster, and completes d. It checks the token and
 // the configuration before it changes anything.
-func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Token) error {
-	if err := d.set(flagSettings(c)...); err != nil {
+func acceptInvitation(ctx context.Context, d *draft, address string, token invite.Token) error {
+	if err := d.set(d.tool.settings()...); err != nil {
 		return err
 	}
 	if err := mounts.CheckVolume(d.config.DataDir); err != nil { // the token admits only the key that is stored there
@@ -134,17 +105,17 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 	}
 
 	// Preview does not spend the token, so a configuration that does not fit can be corrected and tried again.
-	offer, err := token.Preview(c.Context, address, cmp.Or(self.Key, peer.NewKey()))
+	offer, err := token.Preview(ctx, address, cmp.Or(self.Key, peer.NewKey()))
 	if err != nil {
 		return err
 	}
-	if err := inheritSettings(c, d, offer); err != nil {
+	if err := inheritSettings(ctx, d, offer); err != nil {
 		return err
 	}
 
-	joiner := invite.Joiner{EndPoint: d.config.EndPoint(), Replace: c.Bool("replace"), Member: self.Cluster != 0}
+	joiner := invite.Joiner{EndPoint: d.config.EndPoint(), Replace: d.tool.Replace, Member: self.Cluster != 0}
 	if !joiner.Member {
-		if err := d.stopUnlessMember(c); err != nil {
+		if err := d.stopUnlessMember(ctx); err != nil {
 			return err
 		}
 		err := owner.Do(d.config.DataDir, func() (err error) {
@@ -156,10 +127,10 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 		}
 	}
 
-	if offer, err = token.Accept(c.Context, address, self.Key, joiner); err != nil {
+	if offer, err = token.Accept(ctx, address, self.Key, joiner); err != nil {
 		return err
 	}
-	if err := inheritSettings(c, d, offer); err != nil {
+	if err := inheritSettings(ctx, d, offer); err != nil {
 		return err
 	}
 	d.inheritedNames = offer.Names
@@ -169,14 +140,14 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 var errOwnCertificate = errors.New("the hosts have their own certificates: install one here, and add --set tlsCert=FILE --set tlsKey=FILE")
 
 // inheritSettings adds the settings of the cluster, and the place of this host in it, to d. Flags take precedence.
-func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
+func inheritSettings(ctx context.Context, d *draft, offer invite.Offer) error {
 	if offer.OwnCertificate && !d.config.UsesTLS() {
 		return errOwnCertificate
 	}
 
 	hosts := slices.DeleteFunc(slices.Sorted(maps.Keys(offer.Hosts)), func(host string) bool { return host == offer.Inviter })
 	if !conf.IsSet(d.text, "fqdn") {
-		name, err := joinerName(c.Context, hosts, offer.Inviter)
+		name, err := joinerName(ctx, hosts, offer.Inviter)
 		if err != nil {
 			return err
 		}
@@ -205,7 +176,7 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 
 	// firstEp is never this host, so it cannot bootstrap a second cluster.
 	settings = append(settings, conf.Setting{Key: "firstEp", Value: offer.Inviter}, conf.Setting{Key: "secondEp", Value: self})
-	return d.set(append(settings, flagSettings(c)...)...)
+	return d.set(append(settings, d.tool.settings()...)...)
 }
 
 // joinerName returns the name of this machine: the one that the cluster expects, or else one in the form
