@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/xrash/smetrics"
+
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
@@ -200,41 +202,18 @@ func clip(s string) string {
 // nearestKey returns the supported key most similar to folded, an unknown key in lower case. It returns
 // the empty string if no key is close enough.
 func nearestKey(folded string) string {
-	best, bestDistance := "", 1+max(1, min(3, len(folded)/3))
+	const longest = 64 // more than any key has
+	if len(folded) > longest {
+		return ""
+	}
+
+	best, bestDistance := "", 1+max(2, min(3, len(folded)/3)) // two swapped letters count as two edits
 	for _, k := range keysOf(new(Config)) {
-		if d := editDistance(folded, strings.ToLower(k.name)); d < bestDistance {
+		if d := smetrics.WagnerFischer(folded, strings.ToLower(k.name), 1, 1, 1); d < bestDistance {
 			best, bestDistance = k.name, d
 		}
 	}
 	return best
-}
-
-// editDistance returns the edit distance between a and b, counting insertions, deletions, substitutions
-// and transpositions of adjacent letters. If a is longer than any key, it returns a large constant.
-func editDistance(a, b string) int {
-	const longest = 64
-	if len(a) > longest {
-		return longest
-	}
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range last {
-		last[j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		row[0] = i
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			row[j] = min(last[j]+1, row[j-1]+1, last[j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				row[j] = min(row[j], before[j-2]+1)
-			}
-		}
-		before, last, row = last, row, before
-	}
-	return last[len(b)]
 }
 
 // Setting is a line of a configuration file.

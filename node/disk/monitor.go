@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/balance"
@@ -214,12 +215,13 @@ func (m *Monitor) update(change func(*diskState)) {
 
 // logChange logs a level change.
 func (m *Monitor) logChange(prev SpaceLevel, st diskState) {
-	log := m.log.With("data_dir", m.dir, "free", mib(st.disk.FreeBytes))
+	log := m.log.With("data_dir", m.dir, "free", humanize.IBytes(st.disk.FreeBytes))
 	switch now := st.level(); {
 	case now == SpaceNone:
-		log.Error("disk full: this host has stopped all writes; "+RemedyFreeDisk, "needed", mib(st.marks.recoveryMark(SpaceFull)))
+		log.Error("disk full: this host has stopped all writes; "+RemedyFreeDisk,
+			"needed", humanize.IBytes(st.marks.recoveryMark(SpaceFull)))
 	case now == SpaceFull:
-		log.Error("disk full: rows are refused; "+RemedyDeleteRows, "needed", mib(st.marks.recoveryMark(SpaceFull)))
+		log.Error("disk full: rows are refused; "+RemedyDeleteRows, "needed", humanize.IBytes(st.marks.recoveryMark(SpaceFull)))
 	case prev >= SpaceFull:
 		log.Info("disk space recovered: rows are accepted again")
 	case now == SpaceTight:
@@ -301,7 +303,8 @@ func (m *Monitor) AdmitSnapshotChunk() (err error) {
 		st.snapshotRejectedAt = time.Time{}
 		if free, want := st.disk.FreeBytes, st.marks.snapshotReserve(); free < want {
 			st.snapshotRejectedAt = time.Now()
-			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s", mib(free), m.dir, mib(want), RemedyFreeDisk)
+			err = fmt.Errorf("disk nearly full: %s free in %s, %s needed: %s",
+				humanize.IBytes(free), m.dir, humanize.IBytes(want), RemedyFreeDisk)
 		}
 	})
 	return err
@@ -313,5 +316,3 @@ func (m *Monitor) BackupDisk() backup.Disk {
 	dir, _ := filepath.Abs(m.dir) // fails only without a working directory; the tool then finds no disk
 	return backup.Disk{DataDir: dir, ReserveBytes: m.state().marks.below[SpaceLow]}
 }
-
-func mib(bytes uint64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
