@@ -39,8 +39,8 @@ func Locate(err error, statement string) error {
 		return err
 	}
 	before := statement[:e.Pos-1]
-	line := 1 + strings.Count(before, "\n")
-	column := 1 + utf8.RuneCountInString(before[strings.LastIndexByte(before, '\n')+1:])
+	line := 1 + strings.Count(before, "\n") + strings.Count(before, "\r") - strings.Count(before, "\r\n")
+	column := 1 + utf8.RuneCountInString(before[strings.LastIndexAny(before, "\r\n")+1:])
 	return errorf(e.Code, "%s (line %d, column %d)", err, line, column)
 }
 

@@ -101,6 +101,21 @@ func TestEqualAndRewrite(t *testing.T) {
 	}
 }
 
+func TestLineEnds(t *testing.T) {
+	for _, lineEnd := range []string{"\n", "\r\n", "\r"} {
+		text := strings.ReplaceAll("-- first|SELECT a -- , b|| FROM t t2 t3 --|", "|", lineEnd)
+		_, err := Parse(text)
+		if !strings.HasSuffix(describe(err), "(line 4, column 12)") {
+			t.Errorf("%q: got %v, want an error at t3", text, err)
+		}
+	}
+
+	const text = "SELECT '--\r', `--\r`\r/*\r*/ a --\r\n, b -- it's\r\r, c --\r"
+	if got, want := EndCommentsWithLF(text), "SELECT '--\r', `--\r`\r/*\r*/ a --\r\n, b -- it's\n\n, c --\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestLocate(t *testing.T) {
 	const text = "SELECT\n '東京', rpn"
 	ref := mustParseFragment(t, text).Items[1].Expr.(*Ref)

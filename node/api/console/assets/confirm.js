@@ -8,7 +8,7 @@ import { note, notice } from './widgets.js';
 const countTimeoutMs = 15000;
 
 // One white space character or one comment. Each text can match in only one way.
-const blank = String.raw`(?:\s|--[^\n]*\n|/\*(?:[^*]|\*(?!/))*\*/)`;
+const blank = String.raw`(?:\s|--[^\r\n]*[\r\n]|/\*(?:[^*]|\*(?!/))*\*/)`;
 const deletePrefix = new RegExp(String.raw`^${blank}*delete${blank}+from\b`, 'i');
 
 /** Returns the question. It calls onRun or onRefuse with the answer. signal cancels the count. */
