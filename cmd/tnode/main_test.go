@@ -55,7 +55,6 @@ func TestFlagsAfterArguments(t *testing.T) {
 		"export file -d plant":                    "--database and --table are required",
 		"salvage file -c /nonexistent":            "/nonexistent",
 		"pipe start plant --all -t b":             "either databases or --all",
-		"pipe start plant --all -t b":             "either databases or --all",
 		"lease run job --duration 1h -- sleep -h": "duration",
 		"lease run job sleep -u 1":                "expected NAME -- COMMAND",
 		"demo hub sites":                          "at most one of",
