@@ -93,6 +93,8 @@ func TestInfer(t *testing.T) {
 		{file: column("9 kWh", "10 kWh"), want: "without units"},
 		{file: column("9%", "10%"), want: "without units"},
 		{file: column("$9.50", "−3", "21.5°C"), want: "without units"},
+		{file: column("−2.25", "−3"), want: " -2.25\n"},
+		{file: column("2", "１．５"), want: "with plain numbers"},
 		{file: column("12A", "12B"), want: "v VARCHAR(16))"},
 		{file: column("false", "true", "0"), want: "v BOOL"},
 		{file: column("false", "2"), want: "with --true"},

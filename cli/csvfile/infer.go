@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
@@ -39,13 +40,14 @@ const (
 	kinds
 )
 
-// quantity matches 5 bar, 1.5kW, 45%, $5, (5), 5-, 1,23,456.5 and a number with a typographic minus. It does not match a code such as 12A.
+// quantity matches 5 bar, 1.5kW, 45%, $5, (5), 5- and 1,23,456.5. It does not match a code such as 12A.
 var quantity = regexp.MustCompile(`^(?:[-+−<>]? ?\d+(?:[.,' \x{a0}\x{202f}]\d+)*(?:[ \x{a0}\x{202f}]?[%‰°℃℉\p{Sc}]\pL?|` +
 	`[ \x{a0}\x{202f}]\pL[\pL²³23/·]{0,7}|(?i:[kmµ]?(?:wh?|va|var|hz|pa|bar)|[km][vag]|[mck]m|m[s3³]|rpm|ppm)(?:/\pL+)?|-)|` +
-	`[-+−]?\d+[.,]\d+\pL[\pL²³23/]{0,7}|-?\p{Sc} ?-?[\d.,]+|−[\d.,]+|\([\d.,]+\)|-?\d\d?(?:,\d\d)+,\d{3}(?:\.\d+)?)$`)
+	`[-+−]?\d+[.,]\d+\pL[\pL²³23/]{0,7}|-?\p{Sc} ?-?[\d.,]+|\([\d.,]+\)|-?\d\d?(?:,\d\d)+,\d{3}(?:\.\d+)?)$`)
 
 // kindOf classifies s, which has the notation n.
 func (c *cellReader) kindOf(s string, n notation) kind {
+	s = plainMinus(s)
 	unsigned := withoutSign(s)
 	switch {
 	case c.isState(s):
@@ -200,7 +202,9 @@ func (p *profile) doubt(cells *cellReader) error {
 	words := slices.DeleteFunc(slices.Clone(p.words), func(s sample) bool { return cells.isState(s.text) })
 	isText := p.count(kindBool, kindTime, kindText) > numbers+p.count(kindQuantity) && (numbers == 0 || len(p.words) > 1)
 	isState := func(s sample) bool { return containsFold(commonStates, s.text) }
-	hasDigits := func(s sample) bool { return strings.ContainsAny(s.text, digits) && !containsFold(commonNulls, s.text) }
+	hasDigits := func(s sample) bool {
+		return strings.ContainsFunc(s.text, unicode.IsDigit) && !containsFold(commonNulls, s.text)
+	}
 	t, unreadable := p.column("").Type, p.numbers.unreadable(cells)
 
 	switch {

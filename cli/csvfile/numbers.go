@@ -46,7 +46,16 @@ func groupedNumber(separators, decimal string) *regexp.Regexp {
 	return regexp.MustCompile(`^[+-]?[1-9]\d{0,2}(` + strings.Join(groups, "|") + `)([` + decimal + `]\d+)?$`)
 }
 
+// plainMinus replaces a typographic minus at the start of s.
+func plainMinus(s string) string {
+	if rest, found := strings.CutPrefix(s, "−"); found {
+		return "-" + rest
+	}
+	return s
+}
+
 func notationOf(s string) notation {
+	s = plainMinus(s)
 	unsigned := withoutSign(s)
 	whole := leadingDigits(unsigned, 300) // more digits could overflow a DOUBLE
 	rest := unsigned[len(whole):]

@@ -309,6 +309,8 @@ func (t timeReader) explain(s string) error {
 	switch formats := t.fittingFormats(s); {
 	case len(formats) > 0:
 		return fmt.Errorf("%.40q needs --time-format %s", s, strings.Join(formats, " or "))
+	case isDecimal(s) && len(leadingDigits(s, len(s))) == len("46093"):
+		return fmt.Errorf("%.40q seems to be a spreadsheet's count of days: format the column as a date, and save the file again", s)
 	case strings.HasPrefix(s, "'"):
 		return fmt.Errorf("%.40q is in single quotes: for a file from TDengine, use --format taos", s)
 	case t.hasPattern():

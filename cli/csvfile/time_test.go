@@ -32,6 +32,7 @@ func TestReadTime(t *testing.T) {
 		{"", "2026-12-01T08:00:00.0009Z", "2026-12-01T08:00:00Z truncated"},
 		{"", "2026-03-29 02:30", "such as --timezone +01:00"},
 		{"", "2026-10-25 02:30", "--timezone +02:00 for the first time, or --timezone +01:00 for the second"},
+		{"", "46093.25", "format the column as a date, and save the file again"},
 		{"", "2026-12-31 24:00", "2026-12-31T23:00:00Z"},
 		{"", "2026-02-28T24:00:00.000Z", "2026-03-01T00:00:00Z"},
 		{"", "2026-12-31 24:01", "describe other forms with --time-format"},

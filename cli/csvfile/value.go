@@ -98,12 +98,12 @@ func (c *cellReader) value(n *notes, field Field, column *sql.Column) (sql.Value
 
 // number converts a text for a numeric or boolean column.
 func (c *cellReader) number(text string, column *sql.Column) (sql.Value, error) {
-	plain := text
+	plain := plainMinus(text)
 	switch {
 	case c.isState(text):
 		plain = strconv.Itoa(count(containsFold(c.trues, text)))
 	case c.grouped:
-		plain = ungroup(text, c.format.DecimalComma)
+		plain = ungroup(plain, c.format.DecimalComma)
 	}
 
 	v, err := parseNumber(plain, column.Type, c.format.DecimalComma)
