@@ -17,6 +17,17 @@ type Rejection struct {
 	Count  int
 	Line   int    // the number of one rejected line, from 1; it need not be the lowest
 	Reason string // why that line was rejected
+
+	reasons *map[int]string // a pointer keeps Rejection comparable
+}
+
+// Reasons returns the reason for each rejected line, by its number. A host names all of them only to a
+// client with Config.Import, and not always. The result is then nil.
+func (r Rejection) Reasons() map[int]string {
+	if r.reasons == nil {
+		return nil
+	}
+	return *r.reasons
 }
 
 // WriteLines stores a batch of InfluxDB's line protocol in database, whose case matters. precision is
@@ -63,7 +74,13 @@ func (c *Client) postLines(ctx context.Context, host, path string, lines []byte,
 
 // parseLinesError returns either the Rejection or the error of a response other than 204.
 func parseLinesError(host string, status int, body []byte) (Rejection, error) {
-	var response struct{ Error string }
+	var response struct {
+		Error    string
+		Rejected []struct {
+			Line   int
+			Reason string
+		}
+	}
 	if json.Unmarshal(body, &response) != nil || response.Error == "" {
 		response.Error = fmt.Sprintf("%s responded with status %d: %.200q", host, status, body)
 	}
@@ -73,5 +90,14 @@ func parseLinesError(host string, status int, body []byte) (Rejection, error) {
 	}
 	line, _ := strconv.Atoi(match[1]) // nine digits always fit
 	count, _ := strconv.Atoi(match[3])
-	return Rejection{Count: count, Line: line, Reason: match[2]}, nil
+	rejection := Rejection{Count: count, Line: line, Reason: match[2]}
+
+	reasons := map[int]string{}
+	for _, l := range response.Rejected {
+		reasons[l.Line] = l.Reason
+	}
+	if len(reasons) == count {
+		rejection.reasons = &reasons
+	}
+	return rejection, nil
 }

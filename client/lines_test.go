@@ -2,6 +2,7 @@ package client
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
@@ -49,6 +50,16 @@ func TestWriteLinesDoesNotRetryRejections(t *testing.T) {
 	}
 	if n := partial.requests.Load() + missing.requests.Load(); n != 2 {
 		t.Errorf("got %d requests, want 2", n)
+	}
+}
+
+func TestRejectionHasOnlyCompleteReasons(t *testing.T) {
+	const body = `{"error":"partial write: line 7: a dropped=%d","rejected":[{"line":7,"reason":"a"},{"line":9,"reason":"b"}]}`
+	for count, want := range map[int]string{2: "map[7:a 9:b]", 3: "map[]"} {
+		rejection, err := parseLinesError("h", 400, fmt.Appendf(nil, body, count))
+		if got := fmt.Sprint(rejection.Reasons()); err != nil || got != want {
+			t.Errorf("%d lines: got %s and %v, want %s", count, got, err, want)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package csvfile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -113,12 +114,27 @@ func (c *lineCodec) readPoint(r *row) error {
 	return nil
 }
 
-func (c *lineCodec) send(ctx context.Context, _ []*row, request []byte) (fault, err error) {
+func (c *lineCodec) send(ctx context.Context, rows []*row, request []byte) (fault, err error) {
 	rejection, err := c.Client.WriteLines(ctx, c.Table.Database, cmp.Or(c.TimeFormat, "ns"), request)
-	if rejection.Count > 0 {
-		fault = errors.New(rejection.Reason)
+	if rejection.Count == 0 {
+		return nil, err
 	}
-	return fault, err
+
+	reasons, faults := rejection.Reasons(), map[*row]error{}
+	line := 1
+	for _, r := range rows {
+		if reason, found := reasons[line]; found {
+			faults[r] = errors.New(reason)
+		}
+		line += bytes.Count(r.values, []byte("\n"))
+	}
+	if len(faults) != rejection.Count {
+		return errors.New(rejection.Reason), nil
+	}
+	for r, fault := range faults {
+		r.fault = fault
+	}
+	return nil, nil
 }
 
 func (c *lineCodec) headings() [][]string { return [][]string{{"time", "line"}} }

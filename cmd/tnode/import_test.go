@@ -198,6 +198,11 @@ func TestImportLineProtocol(t *testing.T) {
 
 	expectExit(t, 1, "2 of 2 lines overwrite each other", args(importFile(t, "fast a=1,b=1 1796112000000000001\nfast b=2,a=2 1796112000000000002\n")))
 
+	// The host names these lines at once. A string with a line break must not shift their numbers.
+	mixed := importFile(t, "m s=\"a\nb\" 1796112001\nm v=true 1796112002\nm v=1 1796112003\nm v=\"x\" 1796112004\n")
+	expectExit(t, 4, "Imported 2 rows", args("--time-format", "s", mixed))
+	checkRejectedLines(t, mixed, "3", "5")
+
 	latin1 := importFile(t, "text s=\"\xd6l\" 1796112000000000000\r")
 	expectExit(t, 1, "line 1 is not in UTF-8", args(latin1))
 	expectExit(t, 0, "Imported 1 row", args("--encoding", "latin1", latin1))
@@ -206,7 +211,7 @@ func TestImportLineProtocol(t *testing.T) {
 
 	// A CSV file without tbname uses the child tables of line protocol.
 	expectExit(t, 0, "Imported 1 row", csvArgs("import", h.HTTP, "Plant.m", importFile(t, "time,b,a,v\n2026-12-02,2,1,4\n")))
-	checkData(t, c, "SELECT COUNT(*) FROM `Plant`.m GROUP BY tbname ORDER BY 1", "[[1] [2]]")
+	checkData(t, c, "SELECT COUNT(*) FROM `Plant`.m WHERE a IS NOT NULL GROUP BY tbname ORDER BY 1", "[[1] [2]]")
 }
 
 // The export of a super table with a field for each sensor can be imported, and its rows stay sparse.

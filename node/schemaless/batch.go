@@ -80,16 +80,20 @@ func (b *Batch) reject(position int, s *series, reason error) {
 	if !describes {
 		return
 	}
-	b.rejected.Position = fmt.Sprintf("%s %d", b.protocol.Item, position)
-	b.rejected.Reason = reason.Error()
+
+	text := reason.Error()
 	if s != nil {
-		b.rejected.Reason = s.name() + ": " + b.rejected.Reason
+		text = s.name() + ": " + text
 	}
+	if b.rejected.Count == 1 {
+		b.rejected.Position, b.rejected.Reason = fmt.Sprintf("%s %d", b.protocol.Item, position), text
+	}
+	b.rejected.list(position, text, reason)
 }
 
 // DescribesRejection reports whether the sender learns the reason and the series of the next rejection.
 // Otherwise it is only counted, so the caller need not find its series.
-func (b *Batch) DescribesRejection() bool { return b.rejected.Count == 0 }
+func (b *Batch) DescribesRejection() bool { return b.rejected.Count == 0 || b.rejected.listBytes > 0 }
 
 // Drop counts a point of an unsupported kind. The sender receives no error for it.
 func (b *Batch) Drop() { b.dropped++ }

@@ -72,6 +72,7 @@ func (b *Batch) rejectReplaced() {
 	if count == 0 {
 		return
 	}
+	b.rejected.dropList() // a point is replaced only by another of the same request
 	b.reject(int(first.Item.position), first.Item.series, errors.New(first.Reason(b.precision)))
 	b.rejected.Count += count - 1
 	b.stored -= count

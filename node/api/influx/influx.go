@@ -113,7 +113,11 @@ func respond(w http.ResponseWriter, r *http.Request, result any, err error) {
 	status := http.StatusOK
 	if err != nil {
 		status = statusOf(err)
-		result = map[string]string{"error": err.Error(), "code": errorCodes[status], "message": err.Error()}
+		members := map[string]any{"error": err.Error(), "code": errorCodes[status], "message": err.Error()}
+		if rejected, ok := errors.AsType[*schemaless.RejectedError](err); ok && rejected.All != nil {
+			members["rejected"] = rejected.All
+		}
+		result = members
 	} else if result == nil {
 		w.WriteHeader(http.StatusNoContent)
 		return
