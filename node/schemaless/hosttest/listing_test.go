@@ -15,7 +15,9 @@ func TestImportLearnsRejectedLines(t *testing.T) {
 	t.Parallel()
 	h, c := testhost.Single(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 1")
-	importer, err := client.New(client.Config{Hosts: []string{h.HTTP}, User: "root", Password: "taosdata", Import: true})
+	config := client.DefaultConfig()
+	config.EndPoints, config.Import = []string{h.HTTP}, true
+	importer, err := client.New(config)
 	if err != nil {
 		t.Fatal(err)
 	}
