@@ -33,7 +33,7 @@ func (h *header) noColumn(s schema, field int) error {
 		return fmt.Errorf("column %q appears twice: add the second with --create, or omit it with --skip-columns %s", text, name)
 	}
 	return fmt.Errorf("the table has no column %.80q: add it with --create, omit it with --skip-columns %s, "+
-		"or rename all columns with --header and --skip-lines 1", text, name)
+		"or rename all columns with %s", text, name, h.renameFlags)
 }
 
 // hasDeviceTags reports whether s is a super table with another tag than the placeholder.
@@ -153,7 +153,7 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 	mayBeOthers := sharesPlain && (b.isFree(plain) || b.isFree(plain+"_2")) || hasSymbol(text) && b.isFree(plain) && b.isFree(plain+"_2")
 	if mayBeOthers {
 		return fmt.Errorf("several headers have the name %s, so the column of %.80q is unknown: "+
-			"list the table's columns in the order of the file, with --header and --skip-lines 1", plain, text)
+			"list the table's columns in the order of the file, with %s", plain, text, b.renameFlags)
 	}
 	hasSignedColumn := func() bool {
 		return slices.ContainsFunc(b.schema.columns, func(c sql.Column) bool {
@@ -183,6 +183,6 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 }
 
 func (h *header) describeClash(field int) string {
-	return fmt.Sprintf("%.80q and another header have the same name %s: name the columns with --header and --skip-lines 1",
-		h.texts[field], ownName(h.texts[field], field))
+	return fmt.Sprintf("%.80q and another header have the same name %.80s: name the columns with %s",
+		h.texts[field], ownName(h.texts[field], field), h.renameFlags)
 }

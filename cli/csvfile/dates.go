@@ -3,6 +3,7 @@ package csvfile
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -28,8 +29,16 @@ type writtenDate struct {
 	separator byte // between day and month, if both are numbers before the year; otherwise 0
 }
 
-// scanDate splits a time such as 14.03.2026 23:45, 2026/03/14, 27 Aug 2026 or Aug 27, 2026 8:00 PM.
+const weekdayName = `(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)(?:(?:s|nes|rs|ur)?day)?,? +`
+
+var weekday = regexp.MustCompile(`^` + weekdayName)
+
+// scanDate splits a time such as 14.03.2026 23:45, 2026/03/14, 27 Aug 2026 or Thursday, Aug 27, 2026 8:00 PM.
 func scanDate(s string) (d writtenDate, ok bool) {
+	if leadingDigits(s, 1) == "" {
+		s = s[len(weekday.FindString(s)):]
+	}
+
 	var parts [3]string
 	named := -1 // the part that is the name of a month
 	for i := range parts {

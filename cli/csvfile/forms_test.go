@@ -33,12 +33,16 @@ type form struct {
 	partRows                int // of each joined file
 }
 
+var dateLayouts = []string{
+	time.DateOnly, "02.01.2006", "2/1/2006", "01/02/2006", "2006/01/02", "2 Jan 2006", "January 2, 2006", "02-Jan-2006", "Monday, 2 January 2006",
+}
+
 func randomForm(random *rand.Rand) form {
 	f := form{
 		delimiter: pick(random, ",", ";", "\t", "|"),
 		lineEnd:   pick(random, "\n", "\r\n", "\r"),
 		pad:       pick(random, "", "", " "),
-		date:      pick(random, time.DateOnly, "02.01.2006", "2/1/2006", "01/02/2006", "2006/01/02", "2 Jan 2006", "January 2, 2006", "02-Jan-2006"),
+		date:      pick(random, dateLayouts...),
 		clock:     pick(random, " 15:04", " 15:04:05", " 3:04 PM", "T15:04:05.000"),
 		midnight:  pick(random, "", "24:00", "date"),
 		point:     pick(random, ".", ","),
@@ -77,7 +81,7 @@ func (f form) save(random *rand.Rand, rows []meterRow) []byte {
 		var line []string
 		for _, i := range order {
 			if f.quotes || strings.Contains(cells[i], f.delimiter) {
-				line = append(line, `"`+cells[i]+`"`)
+				line = append(line, f.pad+`"`+cells[i]+`"`+f.pad)
 			} else {
 				line = append(line, f.pad+cells[i]+f.pad)
 			}

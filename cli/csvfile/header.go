@@ -26,6 +26,8 @@ type header struct {
 	isName     map[string]bool
 	hasNumbers bool // in the first row
 
+	renameFlags string // those that replace the header, for advice
+
 	added   []Field // those of --set, and then the name and the value of --columns-as
 	signals []int   // with --columns-as, the fields that each give a row
 }
@@ -42,6 +44,7 @@ func newHeader(l layout, o Options, cells *cellReader) (h header, err error) {
 
 	h.width, h.named, h.isName = len(rec.fields), usedWidth(rec.fields), map[string]bool{}
 	h.hasNumbers = slices.ContainsFunc(l.sample, hasNumber)
+	h.renameFlags = fmt.Sprint("--header and --skip-lines ", max(rec.line, int64(o.SkipLines)))
 	taken := map[string]bool{}
 	for i, f := range rec.fields {
 		h.texts = append(h.texts, cells.headerText(f))

@@ -42,8 +42,11 @@ const (
 
 // quantity matches 5 bar, 1.5kW, 45%, $5, (5), 5- and 1,23,456.5. It does not match a code such as 12A.
 var quantity = regexp.MustCompile(`^(?:[-+−<>]? ?\d+(?:[.,' \x{a0}\x{202f}]\d+)*(?:[ \x{a0}\x{202f}]?[%‰°℃℉\p{Sc}]\pL?|` +
-	`[ \x{a0}\x{202f}]\pL[\pL²³23/·]{0,7}|(?i:[kmµ]?(?:wh?|va|var|hz|pa|bar)|[km][vag]|[mck]m|m[s3³]|rpm|ppm)(?:/\pL+)?|-)|` +
+	`[ \x{a0}\x{202f}]\pL[\pL²³23/·]{0,7}|(?i:[kmµ]?(?:wh?|va?|var|hz|pa|bar)|[km][vag]|[mck]m|m[s3³]|rpm|ppm)(?:/\pL+)?|-)|` +
 	`[-+−]?\d+[.,]\d+\pL[\pL²³23/]{0,7}|-?\p{Sc} ?-?[\d.,]+|\([\d.,]+\)|-?\d\d?(?:,\d\d)+,\d{3}(?:\.\d+)?)$`)
+
+// suffixed matches a number and a word. That is a code such as 12A, unless all values of a column have the same word.
+var suffixed = regexp.MustCompile(`^[-+−]?(?:0|[1-9]\d*)(?:[.,]\d+)?\s?(\pL[\pL²³23/·. ]{0,15})$`)
 
 // kindOf classifies s, which has the notation n.
 func (c *cellReader) kindOf(s string, n notation) kind {
@@ -95,6 +98,8 @@ type profile struct {
 	bits     int64    // the values 0 and 1
 	words    []sample // the first distinct values that are no number
 	quantity sample
+	suffix   string // of the first value of kindText
+	suffixed sample // the values of kindText, up to the first without that suffix
 
 	// The word NULL is no value beside numbers, booleans or times. These fields decide if there are none.
 	quotedNull bool   // in quotes, as export writes that text
@@ -143,6 +148,12 @@ func (p *profile) add(cells *cellReader, f *Field, line int64) {
 	p.bits += int64(count(k == kindInteger && (text == "0" || text == "1")))
 	if k == kindQuantity {
 		p.quantity.add(text, line)
+	}
+	if k == kindText && p.suffixed.count == p.counts[k]-1 {
+		if match := suffixed.FindStringSubmatch(text); match != nil && (p.suffix == "" || p.suffix == match[1]) {
+			p.suffix = strings.Clone(match[1])
+			p.suffixed.add(text, line)
+		}
 	}
 
 	isNewWord := k > kindCode && len(p.words) < maxWords && !slices.ContainsFunc(p.words, func(s sample) bool { return s.text == text })
@@ -200,7 +211,12 @@ func varcharLength(maxBytes int) int {
 func (p *profile) doubt(cells *cellReader) error {
 	numbers := p.count(kindInteger, kindLargeInteger, kindFraction)
 	words := slices.DeleteFunc(slices.Clone(p.words), func(s sample) bool { return cells.isState(s.text) })
-	isText := p.count(kindBool, kindTime, kindText) > numbers+p.count(kindQuantity) && (numbers == 0 || len(p.words) > 1)
+	quantities, texts := p.quantity, p.count(kindBool, kindTime, kindText)
+	if p.suffixed.count == texts && len(p.words) > 1 {
+		quantities.merge(p.suffixed)
+		texts = 0
+	}
+	isText := texts > numbers+quantities.count && (numbers == 0 || len(p.words) > 1)
 	isState := func(s sample) bool { return containsFold(commonStates, s.text) }
 	hasDigits := func(s sample) bool {
 		return strings.ContainsFunc(s.text, unicode.IsDigit) && !containsFold(commonNulls, s.text)
@@ -215,9 +231,9 @@ func (p *profile) doubt(cells *cellReader) error {
 		return fmt.Errorf("line %d has %q, but other numbers have another decimal separator: correct the file", unreadable.line, unreadable.text)
 	case len(words) == 0, t == sql.TypeBool, isText && !t.Numeric():
 		return nil
-	case p.quantity.count > 0 && p.count(kindCode) == 0:
+	case quantities.count > 0 && p.count(kindCode) == 0:
 		return fmt.Errorf("line %d has %q, which would be stored as text: export the file with plain numbers, without units",
-			p.quantity.line, p.quantity.text)
+			quantities.line, quantities.text)
 	case p.count(kindMarker) == p.values:
 		return fmt.Errorf("line %d has %q, and no line has a number: if that means no value, use %s", words[0].line, words[0].text, nullFlags(words))
 	case numbers == 0:

@@ -146,10 +146,18 @@ func (c *csvCodec) mayBeHeader(fields []Field) bool {
 	return len(distinct) >= h.named && (namesTime || h.named > 2 && h.hasNumbers)
 }
 
-// noteRow returns an error if a row follows a header whose columns differ from those of the first.
-func (c *csvCodec) noteRow() error {
-	c.parts.hasRows = true
-	if line := c.parts.unknown; line > 0 {
+// checkMisfit is checkHeader for a line that does not fit the first header, but may be a row of another.
+func (p *parts) checkMisfit(rec record) error {
+	isTime := func(f Field) bool { return wholeTime.MatchString(f.trim().Text) }
+	if p.unknown == 0 || p.unknown == rec.line || !slices.ContainsFunc(rec.fields, isTime) {
+		return nil
+	}
+	return p.checkHeader()
+}
+
+// checkHeader returns an error if a row follows a header whose columns differ from those of the first.
+func (p *parts) checkHeader() error {
+	if line := p.unknown; line > 0 {
 		return fmt.Errorf("line %d seems to be a header with other columns: "+
 			"import each of the joined files alone, or delete the line if it is no header", line)
 	}

@@ -37,15 +37,12 @@ func (f Field) isBlank() bool {
 // isPadded reports whether f has outer spaces that no quotes protect.
 func (f Field) isPadded() bool { return !f.quoted && len(strings.TrimSpace(f.Text)) < len(f.Text) }
 
-// trim removes the spaces around a padded field, and the quotes that they have hidden from parseRecord.
+// trim removes the spaces around a padded field.
 func (f Field) trim() Field {
 	if !f.isPadded() {
 		return f
 	}
 	text := strings.TrimSpace(f.Text)
-	if quoted, _ := quotedPrefix(text); quoted != "" && quoted == text {
-		return unquote(quoted)
-	}
 	return Field{Text: text, Null: text == ""}
 }
 
@@ -215,6 +212,9 @@ func (r *reader) skipLine(fault error) (record, error) {
 // parseRecord is the splitFunc of CSV.
 func parseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ []Field, n int, err error) {
 	for len(fields) < maxFields {
+		if n < len(data) && data[n] == ' ' {
+			n += spacesBeforeQuotes(data[n:], delimiter)
+		}
 		quoted, closed := quotedPrefix(data[n:])
 		if syntax == Taos && strings.HasPrefix(data[n:], "'") {
 			quoted, closed = singleQuotedPrefix(data[n:], delimiter)
@@ -248,6 +248,18 @@ func parseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ 
 		}
 	}
 	return nil, n, errFields
+}
+
+// spacesBeforeQuotes returns the number of spaces at the start of data, if the rest of the field is one line in quotes.
+func spacesBeforeQuotes(data string, delimiter byte) int {
+	text := strings.TrimLeft(data, " ")
+	quoted, _ := quotedPrefix(text)
+	rest := strings.TrimLeft(text[len(quoted):], " ")
+	endsField := rest == "" || rest[0] == delimiter || textfile.LineEnd(rest) > 0
+	if quoted == "" || !endsField || strings.ContainsAny(quoted, "\r\n") {
+		return 0
+	}
+	return len(data) - len(text)
 }
 
 func unquote(quoted string) Field {

@@ -111,9 +111,10 @@ func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
 		if c.startsPart(rec) {
 			return rows, nil
 		}
-		return append(rows, r), nil
+		return append(rows, r), c.parts.checkMisfit(rec)
 	}
-	if err := c.noteRow(); err != nil {
+	c.parts.hasRows = true
+	if err := c.parts.checkHeader(); err != nil {
 		return rows, err
 	}
 

@@ -313,6 +313,8 @@ func (t timeReader) explain(s string) error {
 		return fmt.Errorf("%.40q seems to be a spreadsheet's count of days: format the column as a date, and save the file again", s)
 	case strings.HasPrefix(s, "'"):
 		return fmt.Errorf("%.40q is in single quotes: for a file from TDengine, use --format taos", s)
+	case !strings.ContainsAny(s, digits): // such as Total, which no format can read
+		return fmt.Errorf("%.40q is not a time", s)
 	case t.hasPattern():
 		return fmt.Errorf("%.40q is not a time of the format '%s'", s, t.format)
 	}

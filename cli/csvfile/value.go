@@ -129,7 +129,7 @@ func roundsInteger(s string, x float64) bool {
 // commonNulls lists, in lower case, what other programs write for a missing number.
 var commonNulls = []string{
 	"na", "n/a", "n.a.", "#n/a", "#nv", "nan", "-nan", "inf", "+inf", "-inf", "infinity", "-infinity", "none", "nil", `\n`,
-	"-", "--", "---", "?", "#div/0!", "#value!", "#num!", "#ref!",
+	"-", "--", "---", "?", "#div/0!", "#value!", "#num!", "#ref!", "#wert!", "#zahl!", "no data", "undefined", "∞", "-∞",
 }
 
 // commonStates lists, in lower case, words that are values even among numbers.
