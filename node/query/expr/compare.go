@@ -88,6 +88,9 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 		result = env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value { return sql.Bool(want.has(compareInts(v[0], v[1]))) })
 	default:
 		result = compareNumbers(env, want, x, y, y.value.Int)
+		if a == sql.TypeTimestamp && x.isInput && y.isConstant {
+			env.describeTimes(timeSet{input: x, test: result, comparisons: 1, want: want, bound: y.value.Int})
+		}
 	}
 
 	// A block can be skipped if no value between its minimum and its maximum gives a wanted outcome.

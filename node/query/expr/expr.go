@@ -28,9 +28,10 @@ type Expr struct {
 
 	eval       func(*Batch) *sql.Values
 	rowBytes   int
-	mayMatch   blockFilter // nil if block summaries cannot decide the condition
-	floatBound float64     // the result of bound for a computed float
-	unrounded  *[]int128   // the exact values of the last evaluation, if exactArithmetic computes them
+	mayMatch   blockFilter    // nil if block summaries cannot decide the condition
+	times      *timeCondition // nil unless the condition compares a timestamp column with constants
+	floatBound float64        // the result of bound for a computed float
+	unrounded  *[]int128      // the exact values of the last evaluation, if exactArithmetic computes them
 
 	isConstant bool
 	value      sql.Value // if isConstant
@@ -244,7 +245,7 @@ func (env *Env) strict(column sql.Column, args []*Expr, f valueFunc) *Expr {
 // share returns the expression that build makes from x. build may use its argument many times, and
 // x is still evaluated once. Otherwise each BETWEEN nested in another would double the cost.
 func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error) {
-	if x.isConstant || x.isInput {
+	if x.isConstant || x.isInput || x.timeSet() != nil { // these need no more than a few nodes
 		return build(x)
 	}
 	var current *sql.Values

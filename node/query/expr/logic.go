@@ -22,12 +22,15 @@ func (env *Env) condition(x *Expr) *Expr {
 
 // not returns NOT x.
 func (env *Env) not(x *Expr) *Expr {
-	return env.compare(equal, env.condition(x), env.literal(sql.Bool(false)))
+	x = env.condition(x)
+	if set := x.timeSet(); set != nil {
+		return env.searchTimes(timeSet{input: set.input, comparisons: set.comparisons, x: set}).test
+	}
+	return env.compare(equal, x, env.literal(sql.Bool(false)))
 }
 
-// logical returns x AND y, or x OR y.
-func (env *Env) logical(op sql.Op, x, y *Expr) *Expr {
-	x, y = env.condition(x), env.condition(y)
+// connect is like logical for operands of type BOOL, and always evaluates both.
+func (env *Env) connect(op sql.Op, x, y *Expr) *Expr {
 	decisive := bit(op == sql.OpOr) // the value of an operand that settles the result
 	result := env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
 		left, right := x.Eval(b), y.Eval(b)
