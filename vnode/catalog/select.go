@@ -28,6 +28,9 @@ type TagMatch struct {
 	// Values are not NULL, and have the storage class of the tag. For a JSON member they are VARCHAR,
 	// BOOL, BIGINT or DOUBLE, and no values means that the member exists.
 	Values []sql.Value
+
+	// AnyOf, if set, replaces the other fields. A table must satisfy all conditions of one of its elements.
+	AnyOf [][]TagMatch
 }
 
 // SelectChildren yields the children of s that satisfy sel, in name order. It may yield other children
@@ -42,12 +45,8 @@ func (c *Catalog) SelectChildren(s *Stable, sel Selection) iter.Seq[*Table] {
 }
 
 func (c *Catalog) openChildren(s *Stable, sel Selection) *cursor {
-	cur, schema := &cursor{catalog: c, from: sortKey{name: sel.From}}, s.Schema()
-	for _, m := range sel.Tags {
-		if l, ok := newLookup(schema, m); ok {
-			cur.lookups = append(cur.lookups, l)
-		}
-	}
+	cur := &cursor{catalog: c, from: sortKey{name: sel.From}, lookups: newLookups(s.Schema(), sel.Tags)}
+	cur.slots = appendSlots(nil, cur.lookups)
 	if sel.Omit != nil {
 		cur.omitter = &omitter{Omission: sel.Omit}
 	}
@@ -99,6 +98,7 @@ func (c *Catalog) openAll(from string) (cursors []*cursor) {
 type cursor struct {
 	catalog *Catalog
 	lookups []lookup
+	slots   []int      // those that the lookups search
 	omitter *omitter   // may be nil
 	list    *tableList // nil after the last page
 	from    sortKey    // where the next page starts
@@ -153,7 +153,7 @@ func (c *cursor) readPage() {
 	switch {
 	case len(c.lookups) == 0:
 		c.page = slices.Clone(s.tables[at:end])
-	case s.indexed(c.lookups):
+	case s.indexed(c.slots):
 		c.page = s.matches(c.lookups, at)
 	default:
 		unindexed = &segment{tables: slices.Clone(s.tables), version: s.version, index: map[int]postings{}}
@@ -174,10 +174,8 @@ func (c *cursor) readPage() {
 // buildIndex indexes a private copy of s and reads the page from it, without blocking Apply. It then
 // moves the index to s, unless s has changed in the meantime.
 func (c *cursor) buildIndex(s, private *segment, from int) {
-	for _, l := range c.lookups {
-		if private.index[l.slot] == nil {
-			private.index[l.slot] = buildPostings(private.tables, l.slot)
-		}
+	for _, slot := range c.slots {
+		private.index[slot] = buildPostings(private.tables, slot)
 	}
 	c.page = private.matches(c.lookups, from)
 	if len(private.tables) < minIndexedTables {

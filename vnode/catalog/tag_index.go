@@ -152,10 +152,32 @@ func (p postings) find(terms []term) (found positionSet) {
 type lookup struct {
 	slot  int
 	terms []term
+	anyOf [][]lookup // if set, it replaces the other fields; no element is empty
+}
+
+// newLookups translates the conditions that the index can answer.
+func newLookups(s *Schema, conditions []TagMatch) (lookups []lookup) {
+	for _, m := range conditions {
+		if l, ok := newLookup(s, m); ok {
+			lookups = append(lookups, l)
+		}
+	}
+	return lookups
 }
 
 // newLookup translates m. It returns false if the index cannot answer m.
 func newLookup(s *Schema, m TagMatch) (l lookup, ok bool) {
+	if m.AnyOf != nil {
+		for _, branch := range m.AnyOf {
+			lookups := newLookups(s, branch)
+			if lookups == nil { // any table may satisfy this branch
+				return l, false
+			}
+			l.anyOf = append(l.anyOf, lookups)
+		}
+		return l, true
+	}
+
 	i := IndexOf(s.tags, m.Tag)
 	if i < 0 {
 		return l, false
@@ -181,21 +203,55 @@ func newLookup(s *Schema, m TagMatch) (l lookup, ok bool) {
 	return l, true
 }
 
-// indexed reports whether s has the postings that the lookups need.
-func (s *segment) indexed(lookups []lookup) bool {
-	return !slices.ContainsFunc(lookups, func(l lookup) bool { return s.index[l.slot] == nil })
+// appendSlots appends the slots that the lookups search, unless slots has them.
+func appendSlots(slots []int, lookups []lookup) []int {
+	for _, l := range lookups {
+		for _, branch := range l.anyOf {
+			slots = appendSlots(slots, branch)
+		}
+		if l.anyOf == nil && !slices.Contains(slots, l.slot) {
+			slots = append(slots, l.slot)
+		}
+	}
+	return slots
+}
+
+// indexed reports whether s has the postings of the slots.
+func (s *segment) indexed(slots []int) bool {
+	return !slices.ContainsFunc(slots, func(slot int) bool { return s.index[slot] == nil })
+}
+
+// findAll returns the positions that satisfy all lookups, of which there must be at least one.
+func (s *segment) findAll(lookups []lookup) positionSet {
+	found := s.find(lookups[0])
+	for _, l := range lookups[1:] {
+		if found == (positionSet{}) {
+			break
+		}
+		for i, word := range s.find(l) {
+			found[i] &= word
+		}
+	}
+	return found
+}
+
+// find returns the positions that satisfy l.
+func (s *segment) find(l lookup) (found positionSet) {
+	if l.anyOf == nil {
+		return s.index[l.slot].find(l.terms)
+	}
+	for _, branch := range l.anyOf {
+		for i, word := range s.findAll(branch) {
+			found[i] |= word
+		}
+	}
+	return found
 }
 
 // matches returns the tables at or after a position that satisfy all lookups. There must be at least
 // one lookup, and s must be indexed for them.
 func (s *segment) matches(lookups []lookup, from int) (tables []*Table) {
-	found := s.index[lookups[0].slot].find(lookups[0].terms)
-	for _, l := range lookups[1:] {
-		for i, word := range s.index[l.slot].find(l.terms) {
-			found[i] &= word
-		}
-	}
-	for i, word := range found {
+	for i, word := range s.findAll(lookups) {
 		for ; word != 0; word &= word - 1 {
 			if at := i*64 + bits.TrailingZeros64(word); at >= from {
 				tables = append(tables, s.tables[at])

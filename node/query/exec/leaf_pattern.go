@@ -37,8 +37,6 @@ func (l *Leaf) Bind(database string, schema *catalog.Schema) error {
 			}
 		}
 	}
-	// The index cannot search a tag that does not exist. TableFilter still tests it.
-	l.TagMatches = slices.DeleteFunc(l.TagMatches, func(m catalog.TagMatch) bool { return catalog.IndexOf(schema.Tags(), m.Tag) < 0 })
 	// A search for the first value of an absent column would read the whole table.
 	l.NotNull = slices.DeleteFunc(l.NotNull, func(output int) bool {
 		field := l.OutputFields[output]

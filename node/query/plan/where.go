@@ -228,6 +228,15 @@ func alternatives(m *alloc.Allocator, e sql.Expr, values []*sql.Literal) (sql.Ex
 
 // narrowTables lets leaf look up its tables by name or in the tag index, if the condition allows it.
 func narrowTables(env *expr.Env, leaf *exec.Leaf, src *source, condition sql.Expr) {
+	hasSubject := narrowBySubject(env, leaf, src, condition)
+	if b, ok := condition.(*sql.Binary); ok && b.Op == sql.OpOr && !hasSubject {
+		narrowByBranches(env, leaf, src, condition)
+	}
+}
+
+// narrowBySubject is narrowTables for a condition on one tag or on the name. It reports whether the
+// condition has a subject; see alternatives.
+func narrowBySubject(env *expr.Env, leaf *exec.Leaf, src *source, condition sql.Expr) bool {
 	if tag, key := jsonMember(src, condition, sql.OpContains); key != "" {
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key})
 	}
@@ -250,6 +259,7 @@ func narrowTables(env *expr.Env, leaf *exec.Leaf, src *source, condition sql.Exp
 		slices.Sort(leaf.Names)
 		leaf.Names = slices.Compact(leaf.Names)
 	}
+	return subject != nil
 }
 
 // jsonMember recognizes "tag op 'key'". It returns an empty key for any other expression.
