@@ -262,7 +262,8 @@ func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *e
 
 	all, page := &route.Part{Columns: exec.NewBatch(env.Memory, system.pageColumns()).Columns}, &route.Page{}
 	var entries []catalogEntry
-	for src := range sourcesFrom(v, cmp.Or(r.After, &route.Position{}).Table) {
+	names := plan.ListedNames(env, r.Fragment.Where, system.columns[0])
+	for src := range sourcesAmong(v, names, cmp.Or(r.After, &route.Position{}).Table) {
 		if len(entries) == maxPageEntries {
 			page.Next = &route.Position{Table: src.Name}
 			break
