@@ -19,8 +19,9 @@ import (
 //
 // A heap of cursors would hold a decoded block of every table, and could not move to a new leader.
 // Instead, each page reads a short time range of every table, and sorts it. If the range has too many
-// rows, the later half is dropped and the range shrinks for the remaining tables. A page passes the
-// length of its range on to the next one, so that this is rare.
+// rows, the later ones are dropped and the range shrinks for the remaining tables. A page passes the
+// length of its range on to the next one, so that this is rare. With few rows from each table, opening
+// the tables costs more than the dropped rows, so it matters more that each page is full.
 //
 // Rows are ordered by partition key, time and table name. A position names the first row that has not
 // been returned.
@@ -94,6 +95,8 @@ type timeMerge struct {
 	shrunk     bool  // end has moved
 	shrinkAt   time.Time
 
+	tablesBegun, tableCount int
+
 	rows   *Batch
 	times  []int64          // of each row
 	tables []*catalog.Table // of each row
@@ -104,7 +107,7 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 	memory := s.scratch.Fork(ctx)
 	defer memory.Release()
 	m := &timeMerge{pageScan: s, memory: memory, rows: NewBatch(memory, s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
-		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64}
+		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64, tableCount: len(tables)}
 	if end := start.Time + start.Span; start.Span > 0 && end > start.Time { // unless it overflows
 		m.end.Time = end
 	}
@@ -132,6 +135,7 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 		firstRows: m.Limit,
 		begin: func(i int) block.Range {
 			taken = 0
+			m.tablesBegun++
 			if tables[i].Name < m.start.Table { // its row at start.Time was on an earlier page
 				return m.between(m.start.Time+1, m.end.Time)
 			}
@@ -168,7 +172,10 @@ func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 		m.keepFirst(m.Limit)
 	}
 	for m.rows.Rows > 1 && Bytes(m.rows) > int64(m.request.Bytes) {
-		m.keepFirst(m.rows.Rows / 2)
+		// Leave room for the rows of the remaining tables, but no more than they probably need.
+		const targetFill = 0.9
+		share := max(0.5, targetFill*float64(min(m.tablesBegun, m.tableCount)-1)/float64(m.tableCount))
+		m.keepFirst(int(share * float64(m.rows.Rows)))
 	}
 	// With a filter that rejects most rows, the page may never fill. Halve the range when time is up.
 	if time.Until(m.shrinkAt) < 0 {
@@ -205,8 +212,12 @@ func (m *timeMerge) keepFirst(n int) {
 // nextSpan estimates the length of time that fills the next page. It returns zero for "unknown".
 func (m *timeMerge) nextSpan() int64 {
 	const targetFill, maxGrowth = 0.8, 4
+	const fewRowsPerTable = 4
+	fewFromEach := m.rows.Rows <= fewRowsPerTable*m.tableCount && Bytes(m.rows) >= int64(m.request.Bytes/2)
 	switch {
 	case m.earliest == math.MaxInt64: // a gap in the data
+		return 0
+	case fewFromEach && m.Filter == nil: // an estimate that is too low would cost a further page
 		return 0
 	case m.shrunk:
 		return m.end.Time - m.earliest + 1

@@ -79,10 +79,11 @@ func (s *pageScan) tableSet(lists ...[]*catalog.Table) route.TableSet {
 // checkResumed returns errTablesChanged unless the page's position depends on exactly these tables,
 // apart from expired ones.
 func (s *pageScan) checkResumed(lists ...[]*catalog.Table) error {
-	if s.from.Tables.Horizon == 0 || s.from.Tables == s.tableSet(lists...) {
+	if s.from.Tables.Horizon == 0 {
 		return nil
 	}
-	if s.src.Table == nil && s.src.Vnode.UndisturbedSince(s.src.Stable, s.horizon) {
+	undisturbed := s.src.Table == nil && s.src.Vnode.UndisturbedSince(s.src.Stable, s.horizon)
+	if undisturbed || s.from.Tables == s.tableSet(lists...) { // the digest costs more
 		return nil
 	}
 	return errTablesChanged
