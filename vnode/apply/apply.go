@@ -46,6 +46,7 @@ type applier struct {
 	catalogChanged bool            // a table was created, changed or removed in this call
 	slice          *op.Slice       // set by a KindDigest, which ends the call
 	changed        changedDays     // by the current entry
+	spliced        []byte          // a buffer for the records of a DELETE
 
 	// The current statement:
 	pos     catalog.ObjectID // its log position (entry index and offset); also the ID of a table that it creates

@@ -48,7 +48,9 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	s := a.state.store
 	for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
 		key := catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(series))
-		a.putRangeTombstones(key, catalog.RangeTombstonesOf(s.Records(), series), more)
+		if !a.spliceTombstone(key, more) {
+			a.putRangeTombstones(key, catalog.RangeTombstonesOf(s.Records(), series), more)
+		}
 	}
 	if shared {
 		key := catalog.ObjectKey(catalog.KeySharedRangeTombstones, t.ID)
@@ -62,6 +64,20 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 		a.changeRowsOf(t.ID, e.Range)
 		s.MarkGarbage(e.Range)
 	}
+}
+
+// spliceTombstone is a faster putRangeTombstones for the list under key. It reports whether it covers the case.
+func (a *applier) spliceTombstone(key []byte, more catalog.RangeTombstones) (ok bool) {
+	if len(more) != 1 {
+		return false
+	}
+	s, e := a.state.store, more[0]
+	e.Index = a.index()
+	a.spliced, ok = catalog.SpliceTombstone(a.spliced[:0], s.Records().Get(key), e, a.applied.StoredRange().From)
+	if ok {
+		s.Set(key, a.spliced)
+	}
+	return ok
 }
 
 // putRangeTombstones stores the union of two lists under a key; see unionOfTombstones.

@@ -67,7 +67,13 @@ func (a *applier) holdRows(cmd op.Delete, tables []*catalog.Table) {
 	})
 
 	for _, t := range tables {
+		mayExceedLimit := false
 		for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
+			if a.spliceHold(series, hold, holdLimit(t)) {
+				continue
+			}
+
+			mayExceedLimit = true
 			h := catalog.HoldsOf(s.Records(), series)
 			if n := len(h.Held) - 1; n >= 0 && hold.Super && h.Held[n].Deletion(t) == key && h.Held[n].To == hold.To {
 				// The mnode has repeated the batch. With a pipe, the range now omits what has expired since.
@@ -80,8 +86,20 @@ func (a *applier) holdRows(cmd op.Delete, tables []*catalog.Table) {
 			h.Held = append(h.Held, hold)
 			a.putHolds(series, h)
 		}
-		a.limitHolds(t)
+		if mayExceedLimit {
+			a.limitHolds(t)
+		}
 	}
+}
+
+// spliceHold adds a hold to a series if that changes no other hold and exceeds no limit, and reports whether it has.
+func (a *applier) spliceHold(series store.Series, hold catalog.Hold, limit int) (ok bool) {
+	s, key := a.state.store, catalog.ObjectKey(catalog.KeyHolds, catalog.ObjectID(series))
+	a.spliced, ok = catalog.SpliceHold(a.spliced[:0], s.Records().Get(key), hold, limit, maxFinalTombstones)
+	if ok {
+		s.Set(key, a.spliced)
+	}
+	return ok
 }
 
 // maxDeliveredHolds bounds the work of Apply for one table of a delivery. Older tombstones are final.

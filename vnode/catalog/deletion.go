@@ -125,13 +125,18 @@ type Holds struct {
 func (h Holds) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, deletionVersion), uint64(len(h.Held)))
 	for _, x := range h.Held {
-		dst = binary.AppendVarint(dst, x.ID)
-		dst = unpack.AppendBool(dst, x.Super)
-		dst = binary.AppendVarint(dst, x.From)
-		dst = binary.AppendVarint(dst, x.To)
-		dst = block.AppendVersion(dst, x.UpTo)
+		dst = x.append(dst)
 	}
 	return h.Final.Append(dst)
+}
+
+// append appends h as an element of a record. splice.go depends on the layout.
+func (h Hold) append(dst []byte) []byte {
+	dst = binary.AppendVarint(dst, h.ID)
+	dst = unpack.AppendBool(dst, h.Super)
+	dst = binary.AppendVarint(dst, h.From)
+	dst = binary.AppendVarint(dst, h.To)
+	return block.AppendVersion(dst, h.UpTo)
 }
 
 // ParseHolds decodes the output of Holds.Append.

@@ -53,12 +53,18 @@ func (list RangeTombstones) Append(dst []byte) []byte {
 	}
 	dst = append(dst, version)
 	for _, e := range list {
-		dst = binary.AppendVarint(binary.AppendVarint(dst, e.From), e.To)
-		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(e.UpTo.HLCTime)), uint64(e.UpTo.Origin))
-		dst = binary.AppendUvarint(dst, uint64(e.Index))
-		if version == noStartVersion {
-			dst = unpack.AppendBool(dst, e.NoStart)
-		}
+		dst = e.append(dst, version)
+	}
+	return dst
+}
+
+// append appends e as an element of a record with the given version. splice.go depends on the layout.
+func (e RangeTombstone) append(dst []byte, version byte) []byte {
+	dst = binary.AppendVarint(binary.AppendVarint(dst, e.From), e.To)
+	dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(e.UpTo.HLCTime)), uint64(e.UpTo.Origin))
+	dst = binary.AppendUvarint(dst, uint64(e.Index))
+	if version == noStartVersion {
+		dst = unpack.AppendBool(dst, e.NoStart)
 	}
 	return dst
 }
@@ -74,6 +80,8 @@ func ParseRangeTombstones(src []byte) (list RangeTombstones, err error) {
 	if version != rangeTombstonesVersion {
 		d.Fail(unpack.CheckVersion("range tombstone record", version, noStartVersion))
 	}
+	const usualBytes = 28 // of one tombstone
+	list = slices.Grow(list, len(src)/usualBytes)
 	for len(d.Rest()) > 0 {
 		e := RangeTombstone{Range: block.Range{From: d.Varint(), To: d.Varint()}}
 		e.UpTo = block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}
