@@ -102,6 +102,10 @@ type timeMerge struct {
 	tables []*catalog.Table // of each row
 }
 
+// extraDurations is how many further times the requested duration a page of many tables may take before its range
+// shrinks. The coordinator waits for at least eight.
+const extraDurations = 2
+
 // mergeTables appends rows of one partition to the page. It sets s.next if more may follow.
 func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, start route.Position) error {
 	memory := s.scratch.Fork(ctx)
@@ -110,6 +114,10 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64, tableCount: len(tables)}
 	if end := start.Time + start.Span; start.Span > 0 && end > start.Time { // unless it overflows
 		m.end.Time = end
+	}
+	if s.Filter == nil && len(tables) > maxChunkTables {
+		// The time probably goes into opening the tables, which a shorter range would only repeat more often.
+		m.shrinkAt = m.shrinkAt.Add(extraDurations * s.request.Duration)
 	}
 	for chunk := range slices.Chunk(tables, maxChunkTables) {
 		if err := m.readChunk(ctx, chunk); err != nil {
