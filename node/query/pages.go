@@ -231,6 +231,10 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 	planMemory := m.Fork(ctx)
 	defer planMemory.Release()
 	env := &expr.Env{Time: r.Time, User: r.User, Database: r.Database, Memory: planMemory, Cancelled: exec.CancelCheck(ctx)}
+	if r.Fragment.From.Table == presenceTable {
+		p, err := presencePage(ctx, m, v, env, r)
+		return p, causeOr(ctx, err)
+	}
 	if r.Fragment.From.Table.Database == sql.InformationSchema {
 		p, err := catalogPage(ctx, m, v, env, r)
 		return p, causeOr(ctx, err)

@@ -70,6 +70,8 @@ type selection struct {
 	inTask   bool            // the statement belongs to a Task, and reads one super table
 	sampling *route.Sampling // of Task.Sample
 	tagHint  *route.TagHint  // of Task.Select
+
+	findsSamples bool // the statement is that of Task.FindSamples
 }
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT for c. It releases the memory for
@@ -175,6 +177,10 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 	defer cancel()
 
 	s.horizons = &horizons{oneScan: len(names) == 1}
+	if s.findsSamples {
+		return s.planPresence(ctx)
+	}
+
 	tables := map[sql.TableName]*plan.Table{}
 	for _, name := range names {
 		t := tables[name]

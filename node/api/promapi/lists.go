@@ -30,7 +30,8 @@ func (r *request) listSeries(ctx context.Context) (response, error) {
 		return r.kept.add(ctx, entryBytes+float64(set.ByteSize()))
 	}
 	err := r.visitSelectors(ctx, func(matchers []matcher) error {
-		return r.visitCandidates(ctx, matchers, "", func(c *candidates) error { return r.visitActive(ctx, c, allRows, add) })
+		visit := func(c *candidates) error { return r.visitActive(ctx, c, allRows, add) }
+		return r.visitCandidates(ctx, r.task.SuperTables, matchers, "", visit)
 	})
 	slices.SortFunc(found, labels.Compare)
 	return response{data: slices.CompactFunc(found, labels.Equal)}, err
@@ -39,7 +40,7 @@ func (r *request) listSeries(ctx context.Context) (response, error) {
 // listNames returns the names of the labels of the matching series.
 func (r *request) listNames(ctx context.Context) (response, error) {
 	l := &textList{request: r, pick: func(l labels.Label) string { return l.Name }, found: map[string]bool{}}
-	err := r.visitSelectors(ctx, func(matchers []matcher) error { return l.addAll(ctx, matchers) })
+	err := r.visitSelectors(ctx, func(matchers []matcher) error { return l.addAll(ctx, r.task.SuperTables, matchers) })
 	return response{data: slices.Sorted(maps.Keys(l.found))}, err
 }
 
@@ -65,9 +66,16 @@ type textList struct {
 
 // addValues adds the values of a label. The leaders first list one table for each value, which usually
 // proves it. Only the other values need all their tables.
-func (l *textList) addValues(ctx context.Context, matchers []matcher, name string) error {
+func (l *textList) addValues(ctx context.Context, matchers []matcher, name string) (err error) {
+	superTables := l.task.SuperTables
+	if name == model.MetricNameLabel && needsOnlyNames(matchers) {
+		if superTables, err = l.addColumnNames(ctx, matchers); err != nil {
+			return err
+		}
+	}
+
 	unproven := map[string]bool{}
-	err := l.visitCandidates(ctx, matchers, name, func(c *candidates) error {
+	err = l.visitCandidates(ctx, superTables, matchers, name, func(c *candidates) error {
 		if err := l.addFrom(ctx, c); err != nil || c.table.tagHint(name) == nil { // without a hint, no table is omitted
 			return err
 		}
@@ -90,12 +98,12 @@ func (l *textList) addValues(ctx context.Context, matchers []matcher, name strin
 		return err
 	}
 	isUnproven := matcher{&labels.Matcher{Type: labels.MatchRegexp, Name: name}, &pattern{values: slices.Sorted(maps.Keys(unproven))}}
-	return l.addAll(ctx, append(matchers, isUnproven))
+	return l.addAll(ctx, superTables, append(matchers, isUnproven))
 }
 
-// addAll adds the texts of all matching series.
-func (l *textList) addAll(ctx context.Context, matchers []matcher) error {
-	return l.visitCandidates(ctx, matchers, "", func(c *candidates) error { return l.addFrom(ctx, c) })
+// addAll adds the texts of all matching series of superTables.
+func (l *textList) addAll(ctx context.Context, superTables []string, matchers []matcher) error {
+	return l.visitCandidates(ctx, superTables, matchers, "", func(c *candidates) error { return l.addFrom(ctx, c) })
 }
 
 // missing returns the text of a label unless that has been found. Otherwise it returns "".
@@ -156,14 +164,16 @@ func (l *textList) missingName(metrics []metric) string {
 
 // add adds the texts of a series.
 func (l *textList) add(ctx context.Context, set labels.Labels) error {
-	return set.Validate(func(label labels.Label) error {
-		text := l.missing(label)
-		if text == "" {
-			return nil
-		}
-		l.found[strings.Clone(text)] = true
-		return l.kept.add(ctx, entryBytes+float64(len(text)))
-	})
+	return set.Validate(func(label labels.Label) error { return l.addText(ctx, l.pick(label)) })
+}
+
+// addText adds a text, unless it is empty or has been found.
+func (l *textList) addText(ctx context.Context, text string) error {
+	if text == "" || l.found[text] {
+		return nil
+	}
+	l.found[strings.Clone(text)] = true
+	return l.kept.add(ctx, entryBytes+float64(len(text)))
 }
 
 // visitSelectors calls visit for each of the request's selectors, or without matchers if it has none.
@@ -188,12 +198,17 @@ func (r *request) visitSelectors(ctx context.Context, visit func([]matcher) erro
 	return nil
 }
 
+// listedTimes returns the request's time range.
+func (r *request) listedTimes() span {
+	return span{r.start.UnixMilli(), cmp.Or(r.end, time.Unix(maxSeconds, 0)).UnixMilli()}
+}
+
 // maxListedMetrics bounds the metrics in one query of visitActive.
 const maxListedMetrics = 64
 
 // visitActive calls visit for the series of the needed tables that have a sample in the request's time range.
 func (r *request) visitActive(ctx context.Context, from *candidates, needed rowFilter, visit func(labels.Labels) error) error {
-	times := span{r.start.UnixMilli(), cmp.Or(r.end, time.Unix(maxSeconds, 0)).UnixMilli()}
+	times := r.listedTimes()
 	return r.visitChunks(ctx, from, needed, times, func(c *chunk) error {
 		for metrics := range slices.Chunk(c.metrics, maxListedMetrics) {
 			if err := r.visitActiveMetrics(ctx, c, metrics, times, visit); err != nil {

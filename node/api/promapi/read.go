@@ -34,10 +34,12 @@ type candidates struct {
 	page     *query.Result // of selectChildren
 }
 
-// visitCandidates passes all tables that may match to visit, which must not keep the page. If distinct
+// visitCandidates passes all children of superTables that may match to visit, which must not keep the page. If distinct
 // names a label, it may omit all but one of the tables that have the same value of it, matching or not.
-func (r *request) visitCandidates(ctx context.Context, matchers []matcher, distinct string, visit func(*candidates) error) error {
-	tables, err := r.matchingTables(ctx, matchers)
+func (r *request) visitCandidates(
+	ctx context.Context, superTables []string, matchers []matcher, distinct string, visit func(*candidates) error,
+) error {
+	tables, err := r.matchingTables(ctx, superTables, matchers)
 	if err != nil {
 		return err
 	}
@@ -59,10 +61,10 @@ func (r *request) visitCandidates(ctx context.Context, matchers []matcher, disti
 	return nil
 }
 
-// matchingTables returns the super tables that may have a matching metric, without a page.
-func (r *request) matchingTables(ctx context.Context, matchers []matcher) (list []*candidates, _ error) {
+// matchingTables returns those of superTables that may have a matching metric, without a page.
+func (r *request) matchingTables(ctx context.Context, superTables []string, matchers []matcher) (list []*candidates, _ error) {
 	labelled := r.task.MayMatch(func(s *catalog.Schema) bool { return hasLabelsTag(s.Tags()) })
-	for _, name := range r.task.SuperTables {
+	for _, name := range superTables {
 		if !mayHold(name, matchers) && !slices.Contains(labelled, name) {
 			continue
 		}
@@ -264,7 +266,7 @@ func (r *request) readSeries(
 		return nil
 	}
 
-	err := r.visitCandidates(ctx, r.patterns.resolve(matchers), "", func(c *candidates) error {
+	err := r.visitCandidates(ctx, r.task.SuperTables, r.patterns.resolve(matchers), "", func(c *candidates) error {
 		c.omitUnnamedResults()
 		if len(c.metrics) == 0 {
 			return nil

@@ -103,7 +103,7 @@ func (r *request) extendLookback(ctx context.Context, s *parser.EvalStmt) error 
 	}
 	lookback := s.LookbackDelta
 	for _, selector := range parser.ExtractSelectors(s.Expr) {
-		tables, err := r.matchingTables(ctx, r.patterns.resolve(selector))
+		tables, err := r.matchingTables(ctx, r.task.SuperTables, r.patterns.resolve(selector))
 		if err != nil {
 			return err
 		}
