@@ -284,6 +284,7 @@ bench: build install-clients ## the figures of docs/benchmarks, within an hour; 
 	$(MEASURE) ./test/bench/tsbs -run Measure -suites lines:4000x1 -influx /usr/bin/influxd
 	$(MEASURE) ./test/bench/age -days 30,3650
 	$(MEASURE) ./test/bench/age -days 1 -sensors 2000 -period 10s
+	$(MEASURE) ./test/bench/features -jobs .
 	bin/bench/fleet
 	$(MEASURE) ./test/clients -run TestCeilings -ceilings -parallel 1
 	bin/bench/plant -for 2m -sensors 100000 -backfill
