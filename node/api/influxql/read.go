@@ -14,7 +14,8 @@ import (
 )
 
 // This file translates one call to a SELECT, and collects the points of its result. Every such SELECT has
-// the same columns: the tags of GROUP BY, a time, the value, and selection.refs.
+// the same columns: the tags of GROUP BY, a time, the value, and selection.refs. Calls that share a SELECT
+// have no refs, and a column each for their values.
 
 // A point is a value of a call. refs holds selection.refs at its time, or is nil for a filled window.
 type point struct {
@@ -60,31 +61,68 @@ type reading struct {
 	times span
 	found seriesSet
 
-	field  sql.Expr                     // nil if the SELECT has no calls
-	keys   []sql.Expr                   // for tagKeys
-	others []sql.Expr                   // for refs
-	reduce func(window []point) []point // nil if SQL returns the final points
+	present []sql.Expr                   // a point exists where one of these holds
+	field   sql.Expr                     // nil if the SELECT has no calls
+	keys    []sql.Expr                   // for tagKeys
+	others  []sql.Expr                   // for refs
+	reduce  func(window []point) []point // nil if SQL returns the final points
+
+	companions []*reading // of the further calls that this reading's SELECT computes
 }
 
-// read returns the points of a call other than a transform, before fill() is applied.
-func (e *execution) read(ctx context.Context, c *call, times span) (seriesSet, error) {
-	tables, err := e.sources(ctx, c, times)
+// read returns the points of calls other than transforms, before fill() is applied. One SELECT for each
+// table computes all of them; see sharesSelect.
+func (e *execution) read(ctx context.Context, calls []*call, times span) ([]seriesSet, error) {
+	tables, err := e.sources(ctx, calls[0], times)
 	if err != nil {
 		return nil, err
 	}
-	all := seriesSet{}
+	byCall := make([]seriesSet, len(calls))
+	for i := range byCall {
+		byCall[i] = seriesSet{}
+	}
+
 	for _, t := range tables {
-		r := &reading{execution: e, call: c, table: t, times: times, found: seriesSet{}, reduce: c.reducer()}
-		if err := r.query(ctx); err != nil {
+		readings := make([]*reading, len(calls))
+		for i, c := range calls {
+			readings[i] = &reading{execution: e, call: c, table: t, times: times, found: seriesSet{}, reduce: c.reducer()}
+			readings[i].bind()
+		}
+
+		withPoints := slices.DeleteFunc(slices.Clone(readings), func(r *reading) bool { return len(r.present) == 0 })
+		if len(withPoints) == 0 || times.from > times.to {
+			continue
+		}
+		withPoints[0].companions = withPoints[1:]
+		if err := withPoints[0].query(ctx); err != nil {
 			return nil, err
 		}
-		for id, s := range r.found {
-			if r.finish(s); len(s.points) > 0 {
-				all[id] = s
+
+		for i, r := range readings {
+			for id, s := range r.found {
+				if r.finish(s); len(s.points) > 0 {
+					byCall[i][id] = s
+				}
 			}
 		}
 	}
-	return all, nil
+	return byCall, nil
+}
+
+// maxSharingCalls bounds the calls of one SELECT. It holds a state for each call in each window, even where a field has no value.
+const maxSharingCalls = 32
+
+// sharesSelect reports whether one SELECT can compute two calls. Otherwise mean(*) would read each row once for each field.
+func (e *execution) sharesSelect(a, b *call) bool {
+	// With a limit, the result may be far smaller than the states of several calls.
+	if a.name != b.name || len(e.subqueries) > 0 || e.q.Limit > 0 || e.q.SLimit > 0 {
+		return false
+	}
+	switch a.name {
+	case "count", "sum", "mean", "spread", "stddev", "min", "max": // they need no times, no further keys, and little memory
+		return true
+	}
+	return false
 }
 
 // resolve returns the key that ref names, if it has a type that fits those of the other measurements.
@@ -106,26 +144,25 @@ func (r *reading) hasPoints(k key) bool {
 	return k.expr != nil && !isStoredTag
 }
 
-func (r *reading) query(ctx context.Context) (err error) {
-	t := r.table
-	var present []sql.Expr // a point exists where one of these holds
+// bind finds the columns that the call reads.
+func (r *reading) bind() {
 	for i, ref := range r.refs {
 		k := r.resolve(ref, r.refTypes[i])
 		r.others = append(r.others, cmp.Or(k.expr, literal(nil)))
 		if r.call.field == nil && r.hasPoints(k) {
-			present = append(present, &sql.IsNull{X: k.expr, Not: true})
+			r.present = append(r.present, &sql.IsNull{X: k.expr, Not: true})
 		}
 	}
 	if ref := r.call.field; ref != nil {
 		if k := r.resolve(ref, r.call.fieldType); r.hasPoints(k) {
 			r.field = k.expr
-			present = append(present, &sql.IsNull{X: k.expr, Not: true})
+			r.present = append(r.present, &sql.IsNull{X: k.expr, Not: true})
 		}
 	}
-	if len(present) == 0 || r.times.from > r.times.to {
-		return nil
-	}
+}
 
+func (r *reading) query(ctx context.Context) (err error) {
+	t := r.table
 	for _, name := range r.tagKeys {
 		r.keys = append(r.keys, t.tag(name).text())
 	}
@@ -141,6 +178,7 @@ func (r *reading) query(ctx context.Context) (err error) {
 		return r.queryAggregate(ctx)
 	}
 
+	present := r.present
 	if t.db == nil && r.field == nil { // every row of a subquery counts
 		present = nil
 	}
@@ -242,6 +280,10 @@ func (r *reading) queryAggregate(ctx context.Context) (err error) {
 		at = column("_wstart")
 	}
 	q := r.newSelect(at, value)
+	for _, other := range r.companions {
+		value, _ := other.aggregate()
+		q.Items = append(q.Items, sql.Item{Expr: value})
+	}
 	q.PartitionBy = withoutConstants(slices.Concat(r.keys, keys))
 	if r.reduce != nil {
 		q.OrderBy = []sql.Order{{Expr: at}}
@@ -263,16 +305,30 @@ func (r *reading) keepsTimes() bool {
 	return r.call.name == "" || isRanking(r.call.name) || r.picksTimes()
 }
 
-// collect runs a query of newSelect, and adds its rows to their series.
+// collect runs a query of newSelect, and adds its rows to the series of r and its companions.
 func (r *reading) collect(ctx context.Context, q *sql.Select) error {
+	collectors := []func([]sql.Values, int){r.collector(len(r.keys), 0)}
+	for i, other := range r.companions {
+		collectors = append(collectors, other.collector(len(r.keys), 1+i))
+	}
+	return r.table.each(ctx, q, nil, func(columns []sql.Values, row int) {
+		for _, collect := range collectors {
+			collect(columns, row)
+		}
+	})
+}
+
+// collector returns a function that adds a row to its series. The row starts with keys tags. position is the
+// place of r among the calls of the query.
+func (r *reading) collector(keys, position int) func(columns []sql.Values, row int) {
 	prefix := binary.AppendUvarint(nil, uint64(len(r.table.name)))
 	id := append(prefix, r.table.name...)
 	nameBytes := len(id)
 	var s *series
 
-	return r.table.each(ctx, q, nil, func(columns []sql.Values, row int) {
-		tags, rest := columns[:len(r.keys)], columns[len(r.keys):]
-		times, values, others := &rest[0], &rest[1], rest[2:]
+	return func(columns []sql.Values, row int) {
+		tags, rest := columns[:keys], columns[keys:]
+		times, values, others := &rest[0], &rest[1+position], rest[2:]
 		p := point{time: times.Ints[row] * r.table.unit, value: valueAt(values, row)}
 		if p.value == nil && r.field != nil {
 			return
@@ -297,7 +353,7 @@ func (r *reading) collect(ctx context.Context, q *sql.Select) error {
 			r.found[s.id] = s
 		}
 		r.add(s, p)
-	})
+	}
 }
 
 // add takes the next point of a series. It holds the candidates of only one window.

@@ -85,19 +85,59 @@ func (s *selection) run(ctx context.Context, m *alloc.Allocator, times span, out
 // readCalls returns the points of each call. Without calls, it returns one set with the stored points.
 func (e *execution) readCalls(ctx context.Context, times span) (byCall []seriesSet, err error) {
 	if len(e.calls) == 0 {
-		set, err := e.read(ctx, &call{}, times)
-		return []seriesSet{set}, err
+		return e.read(ctx, []*call{{}}, times)
 	}
+
 	byCall = make([]seriesSet, len(e.calls))
-	for i, c := range e.calls {
-		if c.typ == ql.Unknown {
+	for first := 0; first < len(e.calls); {
+		if e.calls[first].typ == ql.Unknown {
+			first++
 			continue
 		}
-		if byCall[i], err = e.points(ctx, c, times); err != nil {
+		sources, sourceTimes := e.nextSources(e.calls[first:], times)
+		sets, err := e.read(ctx, sources, sourceTimes)
+		if err != nil {
 			return nil, err
+		}
+		copy(byCall[first:], sets)
+		for _, set := range sets {
+			if err := e.complete(ctx, e.calls[first], set, times); err != nil {
+				return nil, err
+			}
+			first++
 		}
 	}
 	return byCall, nil
+}
+
+// nextSources returns the sources of the first call and of those following calls that one SELECT can read with it.
+func (e *execution) nextSources(calls []*call, times span) ([]*call, span) {
+	first, firstTimes := e.source(calls[0], times)
+	sources := []*call{first}
+	for _, c := range calls[1:min(len(calls), maxSharingCalls)] {
+		next, nextTimes := e.source(c, times)
+		if c.typ == ql.Unknown || nextTimes != firstTimes || !e.sharesSelect(first, next) {
+			break
+		}
+		sources = append(sources, next)
+	}
+	return sources, firstTimes
+}
+
+// source returns the call within the transforms of c, and the times that they need of it.
+func (e *execution) source(c *call, times span) (*call, span) {
+	for ; c.transform; c = c.input {
+		times = e.inputTimes(c, times)
+	}
+	return c, times
+}
+
+// inputTimes returns the times of the input of a transform. InfluxDB adds one window, even for a longer moving average.
+func (e *execution) inputTimes(c *call, times span) span {
+	if c.name == "cumulative_sum" {
+		return times
+	}
+	return e.widen(times, 1)
 }
 
 // selectSeries returns the distinct series in the order of the result. SLIMIT applies to each measurement.
@@ -187,18 +227,12 @@ func (e *execution) setOperand(operand *any, value any, typ ql.DataType) {
 	}
 }
 
-// points returns the points of a call, in the order of the result.
-func (e *execution) points(ctx context.Context, c *call, times span) (set seriesSet, err error) {
-	switch {
-	case c.name == "cumulative_sum":
-		set, err = e.points(ctx, c.input, times)
-	case c.transform: // InfluxDB adds one window, even for a longer moving average
-		set, err = e.points(ctx, c.input, e.widen(times, 1))
-	default:
-		set, err = e.read(ctx, c, times)
-	}
-	if err != nil {
-		return nil, err
+// complete turns the points of the source of c into those of c, in the order of the result.
+func (e *execution) complete(ctx context.Context, c *call, set seriesSet, times span) (err error) {
+	if c.transform {
+		if err := e.complete(ctx, c.input, set, e.inputTimes(c, times)); err != nil {
+			return err
+		}
 	}
 	for _, s := range set {
 		switch {
@@ -209,10 +243,10 @@ func (e *execution) points(ctx context.Context, c *call, times span) (set series
 			s.points, err = e.fillWindows(ctx, c, s.points, times)
 		}
 		if err = cmp.Or(err, cpu.Yield(ctx)); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return set, nil
+	return nil
 }
 
 // widen adds windows before times, in the order of the result.

@@ -1,6 +1,8 @@
 package hosttest
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"regexp"
@@ -127,6 +129,44 @@ func TestLatestRowsTakeOneQuery(t *testing.T) {
 	}
 	if allocations > series*maxAllocationsEach {
 		t.Errorf("each series took %.0f allocations, want at most %d", allocations/series, maxAllocationsEach)
+	}
+}
+
+// Calls of one function share a SELECT. With a LIMIT, each call has its own, and the answers must be equal.
+func TestCallsThatShareASelect(t *testing.T) {
+	t.Parallel()
+	h, root := testhost.Single(t)
+	programs.Query(t, root, "CREATE DATABASE d KEEP 36500")
+	random := rand.New(rand.NewPCG(1, 2))
+	var lines strings.Builder
+	for row := range 200 {
+		// The measurements differ in their fields and types, and some fields are rare.
+		measurement := random.IntN(2)
+		fmt.Fprintf(&lines, "m%d,id=%d text=\"x\"", measurement, random.IntN(3))
+		for field := 3 * measurement; field < 40; field++ {
+			if random.IntN(1+field) < 3 {
+				fmt.Fprintf(&lines, ",f%02d=%d%s", field, random.IntN(100), []string{".5", "i", ".25"}[(field+measurement)%3])
+			}
+		}
+		fmt.Fprintf(&lines, " %d\n", 1000*row)
+	}
+	apitest.CheckPost(t, h, "/write?db=d&precision=ms", lines.String(), http.StatusNoContent, "")
+
+	const windows = " FROM /m/ WHERE time >= 30s AND time < 190s GROUP BY time(20s)"
+	for _, query := range []string{
+		"SELECT count(*), min(*) FROM /m/",
+		"SELECT spread(*) FROM m0 WHERE f01 > 20 GROUP BY id",
+		"SELECT mean(*)" + windows + ", id fill(linear)",
+		"SELECT stddev(*)" + windows + " fill(0) ORDER BY time DESC",
+		"SELECT derivative(max(*)), max(f04)" + windows + ", * fill(none)",
+		"SELECT sum(f00), sum(missing), sum(f05), cumulative_sum(sum(f05)), difference(sum(f05)), sum(f06)" + windows,
+		"SELECT count(missing), count(id), count(f00), count(text)" + windows,
+	} {
+		_, shared := apitest.Post(t, h, "/query?db=d", influxdb.Form(query))
+		_, separate := apitest.Post(t, h, "/query?db=d", influxdb.Form(query+" LIMIT 1000"))
+		if shared != separate || !strings.Contains(shared, `"values"`) {
+			t.Errorf("%s:\n got %s\nwant %s", query, shared, separate)
+		}
 	}
 }
 
