@@ -222,7 +222,7 @@ func TestSelectRankAgreesWithSort(t *testing.T) {
 		}
 		sorted := slices.Sorted(slices.Values(values))
 		for _, rank := range random.Perm(n) {
-			selectRank(values, rank, nil)
+			SelectRank(values, rank, nil)
 			slices.Sort(values[:rank])
 			slices.Sort(values[rank+1:])
 			if slices.Compare(values, sorted) != 0 {
@@ -232,7 +232,7 @@ func TestSelectRankAgreesWithSort(t *testing.T) {
 		}
 	}
 	checks := 0
-	selectRank(make([]float64, 4*valuesPerCancelCheck), 1, func() bool { checks++; return true })
+	SelectRank(make([]float64, 4*valuesPerCancelCheck), 1, func() bool { checks++; return true })
 	if checks != 1 {
 		t.Errorf("%d checks for cancellation, of which the first should have ended the selection", checks)
 	}

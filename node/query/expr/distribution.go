@@ -87,14 +87,14 @@ func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 	at := func(percent *Expr) float64 {
 		index, fraction := math.Modf(asFloat(percent.value) * float64(len(values)-1) / 100)
 		rank := int(index)
-		selectRank(values, rank, a.env.isCancelled)
+		SelectRank(values, rank, a.env.isCancelled)
 		if values[rank] == 0 { // it may be -0, depending on the random pivots
 			values[rank] = 0
 		}
 		if rank == len(values)-1 {
 			return interpolate(values[rank], values[rank], fraction)
 		}
-		selectRank(values[rank+1:], 0, a.env.isCancelled)
+		SelectRank(values[rank+1:], 0, a.env.isCancelled)
 		return interpolate(values[rank], values[rank+1], fraction)
 	}
 
@@ -113,11 +113,11 @@ func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 	return nil
 }
 
-// selectRank moves the value that sorting would put at index rank there, with no larger value before it
+// SelectRank moves the value that sorting would put at index rank there, with no larger value before it
 // and no smaller one behind it. NaN is the smallest. It returns early if cancelled returns true.
 //
 // It is quickselect. Random pivots make the expected time linear for every input.
-func selectRank(values []float64, rank int, cancelled func() bool) {
+func SelectRank(values []float64, rank int, cancelled func() bool) {
 	for len(values) > 1 {
 		pivot := FloatKey(values[rand.IntN(len(values))])
 		smaller, ok := partition(values, pivot, cancelled)

@@ -65,6 +65,8 @@ type function struct {
 	windows      float64
 	largest      int   // the most points of a window so far
 	bytesOfPoint int64 // that a call allocates for each point of its window
+
+	quantile *quantile // nil for other functions
 }
 
 func newFunction(m *alloc.Allocator, s route.Sampling) *function {
@@ -81,6 +83,7 @@ func newFunction(m *alloc.Allocator, s route.Sampling) *function {
 	}
 	if s.Function == "quantile_over_time" { // it sorts a copy
 		f.bytesOfPoint = alloc.Size[promql.Sample](1)
+		f.quantile = &quantile{fraction: s.Argument, memory: m}
 	}
 	return f
 }
@@ -94,6 +97,14 @@ func (f *function) evaluate(window []promql.FPoint, end int64) (promql.Vector, e
 		f.memory.Charge(f.bytesOfPoint * int64(len(window)-f.largest))
 		f.largest = len(window)
 	}
+
+	if f.quantile != nil {
+		if value, ok := f.quantile.of(window); ok {
+			f.helper.Out = append(f.helper.Out[:0], promql.Sample{F: value})[:0]
+			return f.helper.Out[:1], nil
+		}
+	}
+
 	f.window[0].Floats = window
 	f.helper.Ts = end + f.offsetMillis
 	result, _ := f.call(f.scalars, f.window, f.args, &f.helper) // see CanCompute
