@@ -150,9 +150,7 @@ func (g *Grid) paneOf(ts int64) (pane, error) {
 	last := g.lastWindow(ts)
 	p := pane{start: g.start(last), end: g.start(last + 1), first: last, last: last}
 	if g.Overlaps() {
-		for p.last-p.first < 2*MaxOverlap && g.end(p.first-1) > ts {
-			p.first--
-		}
+		p.first = g.firstWindow(ts, last)
 		p.start, p.end = max(p.start, g.end(p.first-1)), min(p.end, g.end(p.first))
 	}
 	if !p.contains(ts) {
@@ -193,6 +191,24 @@ func (g *Grid) advance(p *pane, ts int64) bool {
 	}
 	*p = next
 	return true
+}
+
+// firstWindow returns the first of the overlapping windows that contain ts, given the last one.
+func (g *Grid) firstWindow(ts, last int64) int64 {
+	if g.end(last-1) <= ts { // which is also true if that end overflows
+		return last
+	}
+
+	// Each step of the search may convert a local time, so it starts with the usual number of windows.
+	// The estimate is off by at most one, or by the windows within a change of the clocks.
+	first := last - g.width/g.step
+	for g.end(first) <= ts {
+		first++
+	}
+	for last-first < 2*MaxOverlap && g.end(first-1) > ts {
+		first--
+	}
+	return first
 }
 
 // lastWindow returns the last window that starts at or before ts.

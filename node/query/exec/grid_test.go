@@ -8,13 +8,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
-func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
+func gridIn(t *testing.T, zone, clause string) *Grid {
 	t.Helper()
 	location, err := time.LoadLocation(zone)
 	if err != nil {
 		t.Fatal(err)
 	}
-	parsed, err := sql.Parse("SELECT COUNT(*) FROM t INTERVAL(" + interval + ")")
+	parsed, err := sql.Parse("SELECT COUNT(*) FROM t " + clause)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,6 +22,12 @@ func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return grid
+}
+
+func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
+	t.Helper()
+	grid := gridIn(t, zone, "INTERVAL("+interval+")")
 	return func(ts int64) (start, end int64) {
 		p, err := grid.paneOf(ts)
 		if err != nil {
@@ -49,6 +55,35 @@ func TestWindowsTileTime(t *testing.T) {
 					t.Fatalf("%s, INTERVAL(%s): %s is in [%d, %d), after [%d, %d)", zone, interval, at, s, e, start, end)
 				}
 				start, end = s, e
+			}
+		}
+	}
+}
+
+// The search for the first overlapping window starts with an estimate. It must agree with testing each window.
+func TestFirstWindowAroundClockChanges(t *testing.T) {
+	for zone, date := range map[string]string{
+		"Europe/Berlin": "2026-03-29", "America/Chicago": "2026-11-01", "Pacific/Apia": "2011-12-30", "America/St_Johns": "2009-11-01",
+	} {
+		change, err := time.Parse(time.DateOnly, date)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, clause := range []string{
+			"INTERVAL(1d) SLIDING(10m)", "INTERVAL(1d, 150m) SLIDING(7h)", "INTERVAL(1w) SLIDING(1d)",
+			"INTERVAL(8h, '06:00') SLIDING(2h)", "INTERVAL(3h) SLIDING(2h)", "INTERVAL(1h) SLIDING(1m)",
+		} {
+			grid := gridIn(t, zone, clause)
+			for at := change.AddDate(0, 0, -2); at.Before(change.AddDate(0, 0, 3)); at = at.Add(25 * time.Minute) {
+				ts := at.UnixMilli()
+				last := grid.lastWindow(ts)
+				want := last
+				for grid.end(want-1) > ts {
+					want--
+				}
+				if got := grid.firstWindow(ts, last); got != want {
+					t.Fatalf("%s, %s at %s: got window %d, want %d", zone, clause, at, got, want)
+				}
 			}
 		}
 	}
