@@ -145,12 +145,20 @@ type dateEvidence struct {
 	unclear byte                   // the separator of byOrder[isoOnly]
 }
 
-func (e *dateEvidence) add(text string, line int64) {
+// dateForm is what one time shows about the dates of its file.
+type dateForm struct {
+	isDate    bool      // scanDate accepts it
+	separator byte      // as in writtenDate
+	order     dateOrder // its provenOrder
+}
+
+func formOf(text string) dateForm {
 	d, ok := scanDate(text)
-	if !ok {
-		return
-	}
-	order := d.provenOrder()
+	return dateForm{isDate: ok, separator: d.separator, order: d.provenOrder()}
+}
+
+func (e *dateEvidence) add(d dateForm, text string, line int64) {
+	order := d.order
 	switch {
 	case order == isoOnly && d.separator == '.':
 		e.dotted.add(text, line)

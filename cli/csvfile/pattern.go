@@ -154,9 +154,8 @@ func (p *timeParts) iso() (string, bool) {
 		p.year = "20" + p.year
 	}
 
-	date := p.year + "-" + p.month + "-" + p.day
 	if p.hour == "" {
-		return date, true
+		return p.year + "-" + p.month + "-" + p.day, true
 	}
 	if p.halfDay != "" {
 		hour, _ := strconv.Atoi(p.hour) // it has one or two digits
@@ -170,7 +169,7 @@ func (p *timeParts) iso() (string, bool) {
 		p.hour = strconv.Itoa(hour)
 	}
 
-	iso := date + " " + p.hour + ":" + p.minute + ":" + p.second + "." + p.fraction
+	iso := p.year + "-" + p.month + "-" + p.day + " " + p.hour + ":" + p.minute + ":" + p.second + "." + p.fraction
 	if p.offset != "" {
 		iso += " " + p.offset
 	}

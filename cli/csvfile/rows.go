@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -46,17 +47,22 @@ type csvCodec struct {
 	sequences map[sequenceKey]*sql.ClockOrder
 
 	// These fields belong to one pass.
-	parts     parts
-	lastTime  parsedTime // a long file has the same time in many lines
-	deviceKey []byte
-	values    []sql.Value // of the current row, for each of stored
+	parts      parts
+	lastTime   parsedTime            // a file that is sorted by time has the same one in many lines
+	knownTimes map[string]parsedTime // one that is sorted by device has the same ones for each device
+	deviceKey  []byte
+	values     []sql.Value // of the current row, for each of stored
 }
+
+// maxKnownTimes bounds csvCodec.knownTimes. A full map is kept, because each device begins with those times.
+const maxKnownTimes = 1 << 16
 
 // parsedTime is a text and the result of timeReader.read.
 type parsedTime struct {
 	text string
 	timestamp
-	err error
+	err  error
+	date dateForm // if the survey needs it as evidence
 }
 
 // splitBindings must follow any change to c.bindings or to the reading.
@@ -87,7 +93,7 @@ func columnList(names []string) string { return " (" + strings.Join(names, ",") 
 func (c *csvCodec) omitsNulls() bool { return len(c.bindings) > sql.NarrowColumns }
 
 func (c *csvCodec) open(ctx context.Context) (*reader, error) {
-	c.parts, c.lastTime = parts{top: map[string]bool{}}, parsedTime{}
+	c.parts, c.lastTime, c.knownTimes = parts{top: map[string]bool{}}, parsedTime{}, map[string]parsedTime{}
 	r, err := c.openReader(ctx, int64(c.SkipLines)+c.titleLines, func(rec record) { c.parts.addTop(rec, true) })
 	if err == nil && c.Header == "" {
 		_, err = r.next()
@@ -163,8 +169,7 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 
 	last := &c.lastTime
 	if text != last.text {
-		last.text = text
-		last.timestamp, last.err = c.times.read(text)
+		*last = c.parseTime(text)
 	}
 	r.repeated = last.err != nil && errors.Is(last.err, errRepeated)
 	valid := last.err == nil || r.repeated
@@ -172,8 +177,8 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	case !c.surveying || c.TimeFormat != "":
 	case valid && !last.written:
 		c.dates.iso++
-	case last.written || !errors.Is(last.err, errSkipped):
-		c.dates.add(text, r.line)
+	case last.date.isDate:
+		c.dates.add(last.date, text, r.line)
 	}
 
 	if !valid {
@@ -181,6 +186,28 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	}
 	r.setTime(last.timestamp)
 	return nil
+}
+
+// parseTime reads the text of a row's time, or finds it in c.knownTimes.
+func (c *csvCodec) parseTime(text string) parsedTime {
+	p, isKnown := c.knownTimes[text]
+	if isKnown {
+		return p
+	}
+
+	p.text = text
+	p.timestamp, p.err = c.times.read(text)
+	if c.surveying && (p.written || p.err != nil && !errors.Is(p.err, errSkipped)) {
+		p.date = formOf(text)
+	}
+
+	// A lookup costs as much as parsing ISO 8601 without a zone's rules.
+	isSlow := p.written || p.local && c.times.zone != time.UTC || c.times.hasPattern()
+	if isSlow && p.err == nil && len(c.knownTimes) < maxKnownTimes && len(text) < 64 {
+		p.text = strings.Clone(text)
+		c.knownTimes[p.text] = p
+	}
+	return p
 }
 
 // finishRow converts the fields of r, which has its time. It sets r.fault, or returns an error that stops the import.

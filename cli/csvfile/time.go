@@ -165,18 +165,18 @@ func (t timeReader) convertISO(s string) (timestamp, error) {
 		return timestamp{}, errNotTime
 	}
 	local := !strings.ContainsAny(s[dateBytes:], "Z+-zU")
-	at, err := parseTime(s, time.UTC)
-	if err != nil {
+	parse := parseTime
+	if local && t.zone != time.UTC {
+		parse = parseLocal
+	}
+	at, zoneErr := parse(s, t.zone)
+	if zoneErr != nil && !errors.Is(zoneErr, errSkipped) && !errors.Is(zoneErr, errRepeated) {
 		if next, ok := nextMidnight(s[:dateBytes], s[dateBytes:]); ok {
 			return t.convertISO(next)
 		}
 		return timestamp{}, errNotTime
 	}
 
-	var zoneErr error
-	if local && t.zone != time.UTC {
-		at, zoneErr = parseLocal(s, t.zone)
-	}
 	ts, err := t.timestampOf(at)
 	ts.local = local
 	return ts, cmp.Or(err, zoneErr)
@@ -212,13 +212,13 @@ func parseTime(s string, zone *time.Location) (time.Time, error) {
 	return sql.Microsecond.Time(ts), err
 }
 
-// parseLocal parses the valid local time s. It returns an error unless s names exactly one instant in
+// parseLocal parses the local time s. It returns an error unless s names exactly one instant in
 // the zone, and with errRepeated the earlier of the two.
 func parseLocal(s string, zone *time.Location) (time.Time, error) {
-	stamp, _ := sql.ParseStamp(s, zone, sql.Microsecond) // s is valid
+	stamp, err := sql.ParseStamp(s, zone, sql.Microsecond)
 	t := sql.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
-	if stamp.ShiftSeconds == 0 {
-		return t, nil
+	if err != nil || stamp.ShiftSeconds == 0 {
+		return t, err
 	}
 
 	before, after := t.Add(-24*time.Hour).In(zone).Format("-07:00"), t.Add(24*time.Hour).In(zone).Format("-07:00")
