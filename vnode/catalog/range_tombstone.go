@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"encoding/binary"
+	"math"
 	"slices"
 	"sort"
 
@@ -71,7 +72,12 @@ func (e RangeTombstone) append(dst []byte, version byte) []byte {
 
 // ParseRangeTombstones decodes the output of RangeTombstones.Append, and checks the order. Empty input
 // is an empty list.
-func ParseRangeTombstones(src []byte) (list RangeTombstones, err error) {
+func ParseRangeTombstones(src []byte) (RangeTombstones, error) {
+	return parseOverlapping(src, math.MinInt64, math.MaxInt64)
+}
+
+// parseOverlapping is like ParseRangeTombstones followed by Overlapping. It does not check what follows last.
+func parseOverlapping(src []byte, first, last int64) (list RangeTombstones, err error) {
 	if len(src) == 0 {
 		return nil, nil
 	}
@@ -80,26 +86,41 @@ func ParseRangeTombstones(src []byte) (list RangeTombstones, err error) {
 	if version != rangeTombstonesVersion {
 		d.Fail(unpack.CheckVersion("range tombstone record", version, noStartVersion))
 	}
-	const usualBytes = 28 // of one tombstone
-	list = slices.Grow(list, len(src)/usualBytes)
-	for len(d.Rest()) > 0 {
+	if first == math.MinInt64 && last == math.MaxInt64 {
+		const usualBytes = 28 // of one tombstone
+		list = slices.Grow(list, len(src)/usualBytes)
+	}
+
+	for previousEnd := int64(math.MinInt64); len(d.Rest()) > 0; {
 		e := RangeTombstone{Range: block.Range{From: d.Varint(), To: d.Varint()}}
 		e.UpTo = block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}
 		e.Index = id.Index(d.Uvarint())
 		if version == noStartVersion {
 			e.NoStart = d.Byte() != 0
 		}
-		if e.From >= e.To || len(list) > 0 && e.From < list[len(list)-1].To {
+		if e.From >= e.To || e.From < previousEnd {
 			d.Invalid("range tombstones out of order")
 		}
-		list = append(list, e)
+		previousEnd = e.To
+
+		if e.From > last {
+			return list, d.Err()
+		}
+		if e.To > first {
+			list = append(list, e)
+		}
 	}
 	return list, d.End()
 }
 
 // RangeTombstonesOf returns the stored range tombstones of a series. The caller owns the result.
 func RangeTombstonesOf(records store.Records, of store.Series) RangeTombstones {
-	list, _ := ParseRangeTombstones(records.Get(ObjectKey(KeyRangeTombstones, ObjectID(of)))) // apply.Load has checked all records
+	return OverlappingTombstonesOf(records, of, math.MinInt64, math.MaxInt64)
+}
+
+// OverlappingTombstonesOf is like RangeTombstonesOf, but returns only those that overlap the timestamps [first, last].
+func OverlappingTombstonesOf(records store.Records, of store.Series, first, last int64) RangeTombstones {
+	list, _ := parseOverlapping(records.Get(ObjectKey(KeyRangeTombstones, ObjectID(of))), first, last) // apply.Load has checked it
 	return list
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -67,6 +68,22 @@ func TestExpiredRowsConcernOnlyOlderSeries(t *testing.T) {
 	for created, want := range map[store.Series]int{4: 1, 5: 0} {
 		if got := (RangeTombstones{{Index: 5}}).ForSeries(created << PositionBits); len(got) != want {
 			t.Errorf("a series of entry %d has the tombstones %v", created, got)
+		}
+	}
+}
+
+func TestParsedPartEqualsPartOfParsedList(t *testing.T) {
+	rng := rand.New(rand.NewPCG(seeds.For(t), 0))
+	for range 1000 {
+		var list RangeTombstones
+		for range rng.IntN(20) {
+			from := rng.Int64N(100) - 50
+			list = list.With(RangeTombstone{Range: block.Range{From: from, To: from + 1 + rng.Int64N(5)}, NoStart: rng.IntN(20) == 0})
+		}
+		first := rng.Int64N(120) - 60
+		last := first + rng.Int64N(30)
+		if got, err := parseOverlapping(list.Append(nil), first, last); err != nil || !slices.Equal(got, list.Overlapping(first, last)) {
+			t.Fatalf("%v from %d to %d: got %v, %v", list, first, last, got, err)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package scan
 import (
 	"container/heap"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -145,7 +146,7 @@ func (r *Reader) setSelection(s selection) {
 // readTable passes the runs of a table in a range to take, until take fails or ctx ends.
 // A run is valid until take returns. Use decodeRun to read its rows.
 func (r *Reader) readTable(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
-	r.openIterators(t)
+	r.openIterators(t, math.MinInt64, math.MaxInt64)
 	return r.readRuns(ctx, span, take)
 }
 
@@ -177,7 +178,8 @@ func (r *Reader) readRuns(ctx context.Context, span block.Range, take func(RowRu
 }
 
 // openIterators sets up one iterator for each series of t, with the range tombstones that apply to it.
-func (r *Reader) openIterators(t *catalog.Table) {
+// Rows outside the timestamps [first, last] must not be used, because their tombstones may be omitted.
+func (r *Reader) openIterators(t *catalog.Table, first, last int64) {
 	series := []store.Series{store.Series(t.ID)}
 	r.iterators = r.iterators[:0]
 	if !r.simpleView {
@@ -191,7 +193,7 @@ func (r *Reader) openIterators(t *catalog.Table) {
 		if r.Tombstones != nil {
 			r.iterators[i].tombstones = r.Tombstones(r.view.Records, t, of)
 		} else if !r.simpleView {
-			r.iterators[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
+			r.iterators[i].tombstones = catalog.OverlappingTombstonesOf(r.view.Records, of, first, last)
 		}
 		r.iterators[i].tombstones = r.iterators[i].tombstones.Union(r.expired.ForSeries(of))
 	}

@@ -117,7 +117,7 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 		s.batchLimit = min(s.query.FirstRows, s.maxBatchRows)
 	}
 
-	s.reader.openIterators(t)
+	s.reader.openIterators(t, s.remaining.From, s.remaining.To-1)
 	if s.query.Descending {
 		return s.scanBackward(ctx)
 	}
