@@ -36,6 +36,7 @@ func startSite(t *testing.T) *site {
 	for _, statement := range []string{
 		"CREATE STABLE s (ts TIMESTAMP, v DOUBLE) TAGS (n INT)",
 		"CREATE TABLE t USING s TAGS (1)",
+		"CREATE VIEW recent AS SELECT * FROM s",
 		"CREATE ALARM high ON s WHEN v > 1",
 		"CREATE PIPE running WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='" + s.sink.HTTP + "')",
 		"CREATE DATABASE e VGROUPS 1",
@@ -94,7 +95,7 @@ func (s *site) columns(t *testing.T) (names []string) {
 	}
 
 	isExcluded := exclusions(t)
-	examples := strings.NewReplacer(" id", " 1", " db", " d", " stable", " s", " table", " t")
+	examples := strings.NewReplacer(" id", " 1", " db", " d", " stable", " s", " table", " t", " view", " recent")
 	for _, m := range showRow.FindAllStringSubmatch(docs.Read(t, "reference/sql.md#show"), -1) {
 		syntax := optionalPart.ReplaceAllString(m[1], "")
 		if keywords := placeholder.ReplaceAllString(syntax, ""); !isExcluded(keywords) {
