@@ -185,7 +185,8 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 	}
 	oldest := ""
 	if age := o.OneCopyAge(); age >= time.Second {
-		oldest = "; the oldest write with one copy is " + printable.Duration(age) + " old"
+		// A new master counts only from its election.
+		oldest = "; the oldest write with one copy is at least " + printable.Duration(age) + " old"
 	}
 	estimate := "a replica is catching up, and needs about " + printable.Duration(trend.Remaining)
 
