@@ -79,6 +79,9 @@ func TestSetLimit(t *testing.T) {
 	rules = programs.Column(t, programs.Query(t, c.Client, "SHOW ALARM RULES"), "sql")
 	expect.Equal(t, rules[0], "CREATE ALARM overflow ON plant.tanks WHEN level > 96 AND tank IN ('north') FOR 1m")
 	p.MustElement("dialog [value=tank]").MustClick()
+	p.expect("dialog", "Another alarm has this name")
+	expect.Equal(t, p.text("dialog .notice.good"), "", "the outcome of the form before its edit")
+	p.MustElement("[name=alarm]").MustSelectAllText().MustInput("any_overflow")
 	p.expect("dialog", "WHEN `level` > 96 FOR 60s")
 	p.press("Close")
 

@@ -119,6 +119,7 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
   function edited({ target }) {
     hasOwnName ||= target.name === 'alarm';
     isSet = false;
+    update(outcome); // "The limit is set" would seem to describe the edited form
     check();
   }
 
