@@ -139,7 +139,7 @@ func TestTrendsOfSummaries(t *testing.T) {
 	expectNoBookkeeping(".picker")
 	p.press("Values")
 	expectNoBookkeeping(".values")
-	p.expect(".values tr:first-child", "plant.pumps")
+	p.expect(".values tr:first-child", "plant.ovens") // raw rows precede summaries
 
 	programs.Query(t, c.Client, "DROP DATABASE archive")
 	writeLines(t, c, "plant", "tanks,tank=1 level=77")
@@ -154,7 +154,7 @@ func TestTrendsOfSummaries(t *testing.T) {
 	p.expect(".panel", "Older values need a grant")
 	p.followRange(start, 30*day, "table", "pumps", "field", "flow")
 	p.expect(".panel", "Older values need a grant", "can read nothing in this range")
-	p.capture("summaries-grant")
+	p.captureSizes("summaries-grant")
 	expect.Equal(t, strings.Contains(p.text(".panel"), "history"), false, "the hidden database is named")
 	p.press("7d")
 	expectOnlyRawRows()
