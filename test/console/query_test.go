@@ -45,6 +45,7 @@ func TestQueryPage(t *testing.T) {
 		t.Errorf("the CSV file is %q, want %q", got, want)
 	}
 	p.expect(".result", "1 text has an apostrophe in front")
+	p.captureSizes("query-guarded")
 
 	p.run("SELECT ts, volts, tbname FROM plant.meters ORDER BY ts DESC")
 	p.expect(".result", "60 rows")

@@ -193,6 +193,7 @@ func TestTwoSites(t *testing.T) {
 	p.expect("dialog", "Yes, dnode 1 may be switched off")
 	c.Hosts[0].StopWith(syscall.SIGKILL)
 	p.expect("dialog", "dnode 1 is offline")
+	p.captureSizes("reboot-offline")
 	p.press("Close")
 	p.press("Overview")
 	p.expect(".answer", "dnode 1 ("+c.Hosts[0].Peer+") is offline", "Nothing")

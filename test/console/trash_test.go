@@ -65,6 +65,7 @@ func TestTrash(t *testing.T) {
 	p.capture("delete-count")
 	p.MustElement("textarea").MustInput(" ")
 	p.expect(".result", "was changed, and was not run")
+	p.captureSizes("delete-withdrawn")
 	expectRows("4")
 	p.press("Run")
 	p.press("Run it")

@@ -30,6 +30,7 @@ func TestTrendsDetails(t *testing.T) {
 		{"increase per day", testIncreasePerDay},
 		{"current values", testCurrentValues},
 		{"samples between windows", testSamplesBetweenWindows},
+		{"figures against a model", testFiguresAgainstModel},
 		{"exact values", testExactValues},
 		{"chart of a query", testChartOfQuery},
 		{"limit dialog", testLimitDialog},

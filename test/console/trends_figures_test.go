@@ -50,7 +50,7 @@ func testChartOfQuery(t *testing.T, c *programs.Cluster, p tab) {
 	p.press("Chart")
 	p.expect(".u-legend", "9007199254740993")
 	expect.Equal(t, strings.TrimSpace(p.text(".u-series:not(:first-child) .u-label")), "strokes")
-	p.capture("query-chart-exact")
+	p.captureSizes("query-chart-exact")
 }
 
 func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {
@@ -65,9 +65,7 @@ func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {
 		fill("until", "90")
 		p.expect("dialog", "Enter at most 80")
 		p.press("Set the limit")
-		p.MustSetViewport(375, 700, 1, false)
-		p.capture("limit-refused-phone")
-		p.MustSetViewport(1280, 720, 1, false)
+		p.captureSizes("limit-refused")
 
 		// The second click may come before the answer, or after it.
 		fill("until", "75")
@@ -75,7 +73,7 @@ func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {
 		p.expect("dialog", "The limit is set.", "Drop")
 		p.press("Set the limit")
 		expect.Equal(t, p.text("dialog .notice.bad"), "")
-		p.capture("limit-set")
+		p.captureSizes("limit-set")
 		p.press("Close")
 	}
 	expect.Equal(t, programs.Column(t, programs.Query(t, c.Client, "SHOW ALARM RULES"), "sql"), []string{
@@ -124,7 +122,7 @@ func testDuringUpgrade(t *testing.T, c *programs.Cluster, p tab) {
 	}`)
 	p.follow("db", "plant", "table", "lamps", "field", "lux", "last", "5m", "live", "1")
 	p.expect(".panel", "This chart returns when the upgrade is finished")
-	p.capture("trends-upgrade")
+	p.captureSizes("trends-upgrade")
 	p.MustEval(`() => { isUpgrading = false }`)
 	p.expect(".u-legend", "300")
 }

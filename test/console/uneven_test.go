@@ -102,7 +102,7 @@ func TestWallDisplayAfterSilence(t *testing.T) {
 	// If the address moves quickly, the status never fails, and only the page's own request is lost.
 	losesValues.Store(true)
 	p.expect(".live-status", "Not live: last updated at")
-	p.capture("values-not-live")
+	p.captureSizes("values-not-live")
 	writeLines(t, c, "plant", "kiln inside=333")
 	losesValues.Store(false)
 	p.expect(".values", "333")
