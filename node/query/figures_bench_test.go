@@ -8,15 +8,17 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // BenchmarkFigures measures the daily figures of 8 pumps, each with a row every 10 seconds for 30 days. It reports the CPU
 // time of each function, and its ratio to that of HELD_AVG on the same column, and to that of a nested query for the
-// same figure. The targets are at most 2 and below 1.
+// same figure. The targets are at most 2 and below 1. The case of several columns runs on the coordinator, and is
+// compared with HELD_AVG of one column, so only the second target applies to it.
 func BenchmarkFigures(b *testing.B) {
-	e, where := createPumps(b, 8, 30)
+	e, where := createPumps(b, 8, 30, 8640)
 	from := " FROM pumps WHERE " + where + " PARTITION BY tbname"
 	daily := func(call string) string { return "SELECT _wstart, " + call + from + " INTERVAL(1d)" }
 	perDay := func(outer, inner string) string {
@@ -58,9 +60,45 @@ func BenchmarkFigures(b *testing.B) {
 	}
 }
 
+// BenchmarkDayOfView reads one day from views of 4 pumps, each with a row every 5 minutes. It reports the CPU time
+// with ten years of rows, and its ratio to that with one month. The target is at most 2.
+func BenchmarkDayOfView(b *testing.B) {
+	decade, _ := createPumps(b, 4, 3649, 288) // within the default KEEP
+	month, _ := createPumps(b, 4, 30, 288)
+
+	for _, c := range []struct{ name, figure string }{
+		{"total", "SUM(HELD_TOTAL(kw, 2d))"},
+		{"columns", "SUM(HELD_TOTAL(IF(run, kw, 0), 2d))"},
+		{"increase", "SUM(INCREASE(total, 100000))"},
+		{"computed", "SUM(INCREASE(NULLIF(total, 0), 100000))"},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			engines := []*Engine{decade, month}
+			view := meta.SQLView{Name: "daily", Query: meta.SQL("SELECT _wstart AS ts, " + c.figure + " FROM pumps INTERVAL(1d)")}
+			for _, e := range engines {
+				e.cluster.View().Databases[0].Views = []meta.SQLView{view}
+			}
+
+			var spent [2]time.Duration
+			for b.Loop() {
+				for i, e := range engines {
+					before := cpuTime(b)
+					if rows := run(b, e, "SELECT * FROM daily WHERE ts = TODAY() - 15d"); len(rows) != 1 {
+						b.Fatalf("got %q, want one row", rows)
+					}
+					spent[i] += cpuTime(b) - before
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(1000*spent[0].Seconds()/float64(b.N), "cpu-ms")
+			b.ReportMetric(spent[0].Seconds()/spent[1].Seconds(), "of-month")
+		})
+	}
+}
+
 // createPumps writes the files of the super table pumps. It returns a condition on the time that omits the first day.
-func createPumps(b *testing.B, pumps, days int) (e *Engine, where string) {
-	const rowsPerDay, dayMillis = 8640, 86_400_000
+func createPumps(b *testing.B, pumps, days, rowsPerDay int) (e *Engine, where string) {
+	const dayMillis = 86_400_000
 	host, e := newHostPair(b, 0, 0)
 	run(b, e, "CREATE STABLE pumps (ts TIMESTAMP, run BOOL, kw DOUBLE, total BIGINT) TAGS (hall INT)")
 	columns := []sql.Column{{Name: "run", Type: sql.TypeBool}, {Name: "kw", Type: sql.TypeDouble}, {Name: "total", Type: sql.TypeBigInt}}
@@ -73,7 +111,7 @@ func createPumps(b *testing.B, pumps, days int) (e *Engine, where string) {
 		for day := range days {
 			r := sql.NewRows(columns, rowsPerDay)
 			for n := int64(day * rowsPerDay); r.Len() < rowsPerDay; n++ {
-				r.Timestamps = append(r.Timestamps, first+n*dayMillis/rowsPerDay)
+				r.Timestamps = append(r.Timestamps, first+n*dayMillis/int64(rowsPerDay))
 				r.Columns[0].AppendInt(n / 500 % 2)
 				r.Columns[1].Floats = append(r.Columns[1].Floats, float64(random.IntN(500))/10)
 				r.Columns[2].AppendInt(7 * n % 100_000)
