@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
 // This file selects the output format, and streams the formats that programs read.
@@ -42,6 +43,9 @@ func (s *Shell) write(format Format, rows *client.Stream) (count int, err error)
 
 	write, csv := writeJSON, csvformat.Writer{Format: s.CSV}
 	if format == FormatCSV {
+		if s.beginsSpreadsheet() {
+			csv.Bytes = []byte(textfile.Mark) // without the byte order mark, Excel assumes the code page of Windows
+		}
 		write = func(out io.Writer, rows *client.Stream) (int, error) {
 			return writeCSV(out, rows, &csv, s.config.TimeZone != "")
 		}
@@ -57,6 +61,18 @@ func (s *Shell) write(format Format, rows *client.Stream) (count int, err error)
 		return count, err
 	}
 	return count, buffered.Flush()
+}
+
+// beginsSpreadsheet reports whether the next output begins a file, with times or numbers in a spreadsheet's form.
+// A pipe does not count, because it leads to a program.
+func (s *Shell) beginsSpreadsheet() bool {
+	file, isFile := s.out.(*os.File)
+	isLocal := s.config.TimeZone != "" || s.CSV.DecimalComma
+	if !isFile || !isLocal {
+		return false
+	}
+	info, err := file.Stat()
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
 }
 
 // writeCSV writes a header and the rows through csv, in the format that tnode import reads.

@@ -89,14 +89,21 @@ func TestReportsGuide(t *testing.T) {
 		const section = reportsGuide + "#open-a-report-in-excel"
 		_, want, _ := strings.Cut(docs.Blocks(t, section, "console")[0], "$ cat balance.csv\n")
 		got := checkCommand(t, h.shell(t, docs.Command(t, section, "tnode sql")+"; cat balance.csv"), 0)
-		if strings.TrimPrefix(got, "\ufeff") != want {
-			t.Errorf("got %q, want %q", got, want)
+		if got != "\ufeff"+want {
+			t.Errorf("got %q, want a byte order mark and %q", got, want)
+		}
+
+		// Appended rows, a pipe and a file without the options for spreadsheets get no mark.
+		const sql = "tnode sql --format csv -s 'SELECT 1 AS n'"
+		got = checkCommand(t, h.shell(t, sql+" > f; "+sql+" --timezone UTC >> f; cat f; "+sql+" --timezone UTC | cat"), 0)
+		if got != strings.Repeat("n\n1\n", 3) {
+			t.Errorf("got %q, want no byte order mark", got)
 		}
 
 		_, path, _ := strings.Cut(strings.TrimSpace(docs.Blocks(t, section, "text")[0]), ":6041")
-		path = strings.NewReplacer("TODAY()", "'2026-04-27'", " ", "%20").Replace(path)
-		if _, got := h.Request("GET", path, ""); !strings.Contains(strings.ReplaceAll(got, "\r", ""), want) {
-			t.Errorf("%s: got %q, want %q", path, got, want)
+		path = strings.NewReplacer("TODAY()", "'2026-03-30'", " ", "%20").Replace(path)
+		if _, got := h.Request("GET", path, ""); !strings.HasSuffix(got, strings.TrimPrefix(want, "day;loss")) {
+			t.Errorf("%s: got %q, want it to end with the rows of %q", path, got, want)
 		}
 	})
 
