@@ -64,7 +64,7 @@ func testReport(t *testing.T, host string, c *client.Client) {
 	} {
 		args := append([]string{"sql", "-h", host, "-d", "w", "--format", "csv", "-s", query}, strings.Fields(f.flags)...)
 		code, out, log := runPiped(t, "", args...)
-		if code != 0 || out != f.want || !strings.Contains(log, f.note) || (log == "") != (f.note == "") {
+		if code != 0 || out != "\ufeff"+f.want || !strings.Contains(log, f.note) || (log == "") != (f.note == "") {
 			t.Errorf("%s: got %d, %q and %q", f.flags, code, out, log)
 		}
 		status, body, err := requestAsRoot(t, "GET", host+"/rest/csv/w?q="+url.QueryEscape(query)+f.params, "")

@@ -139,7 +139,8 @@ var Grammar = []Topic{{
   [OWNER user] [TIMEZONE 'zone']
   INTO {[db.]stable | db.*} [SUBTABLE(CONCAT('prefix', tbname [, 'suffix']))]
   AS SELECT _wstart, aggregate [AS name], ... FROM {[db.]stable | db.*}
-  [WHERE condition] PARTITION BY tbname INTERVAL(duration [, {offset | 'hh:mm'}])`,
+  [WHERE condition] PARTITION BY tbname
+  INTERVAL(duration [, {offset | 'hh:mm'}])`,
 	Text: "Keeps a super table, the target, equal to the result of the query. " +
 		"A window is written once it has closed; MAX_DELAY 1m also writes the open window every minute. " +
 		"The target is created if necessary, with the tags of the source. " +
