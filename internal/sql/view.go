@@ -181,7 +181,8 @@ func (x *expansion) parse(view TableName, text string) (*Select, error) {
 		return nil, errorf(errcode.Invalid, "Invalid parameters: views are nested more than %d deep, from %s to %s",
 			maxViewDepth, x.path[0], view)
 	case x.bytes > MaxExpandedViewBytes:
-		return nil, errorf(errcode.TooLong, "SQL statement too long: its views have more than %d KiB of SQL in all", MaxExpandedViewBytes>>10)
+		return nil, errorf(errcode.TooLong, "SQL statement too long: its views have more than %d KiB of SQL in all",
+			MaxExpandedViewBytes>>10)
 	}
 
 	p := newParser(text)

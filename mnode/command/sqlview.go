@@ -54,7 +54,8 @@ func (c CreateView) apply(v *meta.View, now time.Time) meta.Result {
 
 	if count >= maxViews || bytes+len(view.Query) > maxViewBytes {
 		return Reject(errcode.Invalid,
-			"Invalid parameters: a cluster has at most %d views with %d MiB of SQL in all, including those of dropped databases: drop one first",
+			"Invalid parameters: a cluster has at most %d views with %d MiB of SQL in all, "+
+				"including those of dropped databases: drop one first",
 			maxViews, maxViewBytes>>20)
 	}
 	db.Views = slices.Insert(others, i, view)

@@ -270,7 +270,8 @@ func (e *Engine) withViewHint(err error, s access.Session, parsed sql.Statement)
 	for _, name := range names {
 		name = qualified(s, name)
 		if _, isView := e.cluster.View().SQLView(name); isView && e.access.UserOf(s).MaySee(name.Database, name.Name, "") {
-			return &sql.Error{Code: errcode.NoTable, Text: fmt.Sprintf("%s; %s is a view, which only SELECT can read: see SHOW CREATE VIEW %[2]s",
+			return &sql.Error{Code: errcode.NoTable, Text: fmt.Sprintf(
+				"%s; %s is a view, which only SELECT can read: see SHOW CREATE VIEW %[2]s",
 				outcome.Coded(err).Text, name)}
 		}
 	}
