@@ -41,12 +41,23 @@ const (
 )
 
 // quantity matches 5 bar, 1.5kW, 45%, $5, (5), 5- and 1,23,456.5. It does not match a code such as 12A.
-var quantity = regexp.MustCompile(`^(?:[-+−<>]? ?\d+(?:[.,' \x{a0}\x{202f}]\d+)*(?:[ \x{a0}\x{202f}]?[%‰°℃℉\p{Sc}]\pL?|` +
-	`[ \x{a0}\x{202f}]\pL[\pL²³23/·]{0,7}|(?i:[kmµ]?(?:wh?|va?|var|hz|pa|bar)|[km][vag]|[mck]m|m[s3³]|rpm|ppm)(?:/\pL+)?|-)|` +
-	`[-+−]?\d+[.,]\d+\pL[\pL²³23/]{0,7}|-?\p{Sc} ?-?[\d.,]+|\([\d.,]+\)|-?\d\d?(?:,\d\d)+,\d{3}(?:\.\d+)?)$`)
+var quantity = regexp.MustCompile(`^(?:` + strings.Join([]string{
+	amount + `\p{Zs}?[%‰°℃℉\p{Sc}] ?\pL{0,2}(?:/\pL+)?`,
+	amount + `\p{Zs}\pL[\pL²³23/·]{0,7}`,
+	amount + `(?i:[kmµ]?(?:wh?|va?|var|hz|pa|bar)|[km][vag]|[mck]m|m[s3³]|rpm|ppm)(?:/\pL+)?`,
+	amount + `-`,
+	`[-+−]?\d+[.,]\d+\pL[\pL²³23/]{0,7}`,
+	`(?:-?[A-Z]{0,2}\p{Sc}|[<>≤≥]) ?-?[\d.,]+`,
+	`[A-Z]{3} -?[\d.,']+[.,]\d\d`, // EUR 12.50
+	`\([\d.,]+\)`,
+	`-?\d\d?(?:,\d\d)+,\d{3}(?:\.\d+)?`,
+}, "|") + `)$`)
+
+// amount is the number in a quantity.
+const amount = `[-+−<>]? ?\.?\d+(?:[.,'\p{Zs}]\d+)*`
 
 // suffixed matches a number and a word. That is a code such as 12A, unless all values of a column have the same word.
-var suffixed = regexp.MustCompile(`^[-+−]?(?:0|[1-9]\d*)(?:[.,]\d+)?\s?(\pL[\pL²³23/·. ]{0,15})$`)
+var suffixed = regexp.MustCompile(`^[-+−]?(?:0|[1-9]\d*)(?:[.,]\d+)*(\p{Zs}?[\pL\pS%‰*(][\pL\pS%‰²³23/·.() ]{0,15}|\p{Zs}1/\pL+)$`)
 
 // kindOf classifies s, which has the notation n.
 func (c *cellReader) kindOf(s string, n notation) kind {
@@ -150,8 +161,8 @@ func (p *profile) add(cells *cellReader, f *Field, line int64) {
 		p.quantity.add(text, line)
 	}
 	if k == kindText && p.suffixed.count == p.counts[k]-1 {
-		if match := suffixed.FindStringSubmatch(text); match != nil && (p.suffix == "" || p.suffix == match[1]) {
-			p.suffix = strings.Clone(match[1])
+		if match := suffixed.FindStringSubmatch(text); match != nil && (p.suffix == "" || p.suffix == strings.TrimSpace(match[1])) {
+			p.suffix = strings.Clone(strings.TrimSpace(match[1]))
 			p.suffixed.add(text, line)
 		}
 	}

@@ -29,7 +29,7 @@ const (
 	notations
 )
 
-const groupSpaces = " '’\u00a0\u202f"
+const groupSpaces = " '’\u00a0\u2009\u202f"
 
 var (
 	groupsWithPoint = groupedNumber(","+groupSpaces, ".")

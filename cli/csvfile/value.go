@@ -130,6 +130,7 @@ func roundsInteger(s string, x float64) bool {
 var commonNulls = []string{
 	"na", "n/a", "n.a.", "#n/a", "#nv", "nan", "-nan", "inf", "+inf", "-inf", "infinity", "-infinity", "none", "nil", `\n`,
 	"-", "--", "---", "?", "#div/0!", "#value!", "#num!", "#ref!", "#wert!", "#zahl!", "no data", "undefined", "∞", "-∞",
+	"–", "—", "<na>", "(null)", "#name?", "#null!", "1.#qnan", "-1.#qnan", "1.#ind", "-1.#ind", "1.#inf", "-1.#inf",
 }
 
 // commonStates lists, in lower case, words that are values even among numbers.
