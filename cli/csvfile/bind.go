@@ -99,9 +99,17 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 
 // shared returns the kept fields whose name is also that of another text.
 func (h *header) shared(nameOf func(string, int) string) map[int]bool {
+	// Texts without a word, such as % and €, would differ only by their positions. So they share one name here.
+	nameAt := func(field int) string {
+		if text := h.texts[field]; text != "" {
+			return nameOf(text, -1)
+		}
+		return nameOf("", field)
+	}
+
 	firstText, isShared := map[string]string{}, map[string]bool{}
 	for _, field := range h.kept {
-		name := nameOf(h.texts[field], field)
+		name := nameAt(field)
 		if first, found := firstText[name]; found && first != h.texts[field] {
 			isShared[name] = true
 		}
@@ -109,7 +117,7 @@ func (h *header) shared(nameOf func(string, int) string) map[int]bool {
 	}
 	fields := map[int]bool{}
 	for _, field := range h.kept {
-		fields[field] = isShared[nameOf(h.texts[field], field)]
+		fields[field] = isShared[nameAt(field)]
 	}
 	return fields
 }

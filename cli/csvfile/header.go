@@ -133,12 +133,15 @@ func plainName(text string, i int) string {
 }
 
 // sign matches what tells A+ from A-. A hyphen between two words, or between two spaces, is no sign.
-var sign = regexp.MustCompile(`[+<>−]|[\pL\d]-($|[^\pL\d])|(^|[^\pL\d])-[\pL\d]|\s-\s*($|[(\[])`)
+var sign = regexp.MustCompile(`[+<>−≤≥↑↓]|[\pL\d][-–]($|[^\pL\d])|(^|[^\pL\d])[-–][\pL\d]|\s[-–]\s*($|[(\[])`)
 
 var (
-	signWords = strings.NewReplacer("+", " plus ", "-", " minus ", "−", " minus ", "<", " lt ", ">", " gt ")
-	signWord  = regexp.MustCompile(`^(plus|minus|lt|gt)_|_(plus|minus|lt|gt)\b|_(plus|minus|lt|gt)(_)`)
+	signWords = strings.NewReplacer("+", " plus ", "-", " minus ", "−", " minus ", "–", " minus ",
+		"<", " lt ", ">", " gt ", "≤", " le ", "≥", " ge ", "↑", " up ", "↓", " down ")
+	signWord = regexp.MustCompile(`^` + anySignWord + `_|_` + anySignWord + `\b|_` + anySignWord + `(_)`)
 )
+
+const anySignWord = `(plus|minus|lt|gt|le|ge|up|down)`
 
 // spelledName is plainName with words for signs: "A- (kWh)" becomes a_minus_kwh.
 func spelledName(text string, i int) string {

@@ -133,6 +133,11 @@ func TestInfer(t *testing.T) {
 		{file: "Day,Clock,v\n" + day + ",08:00,1", want: "2026-03-01T08:00:00Z"},
 		{file: "Start,End,v\n" + day + " 08:00," + day + " 08:15,1", want: "--time-column start or --time-column end"},
 		{file: "Start,End,v\n14.03.2026 08:00,14.03.2026 08:15,1", options: Options{TimeColumns: []string{"start"}}, want: "`end` TIMESTAMP"},
+		{file: ",P1,P2\nTime,Flow,Flow\n" + day + ",1,2", want: "name the columns with --header and --skip-lines 2"},
+		{file: ",P1,P2\nTime,Flow,Flow\n" + day + ",1,2", options: Options{SkipLines: 1}, want: "flow_2 DOUBLE"},
+		{file: "Hall 2,,\nTime,Flow,Flow\n" + day + ",1,2", want: "flow_2 DOUBLE"},
+		{file: "Time,1.8.0,2.8.0\n" + day + ",1,2\nZeit,2.8.0,1.8.0\n2026-03-02,2,1", want: "line 3 seems to be a header"},
+		{file: "ts,1,2\n" + day + ",1,2\nTotal,1,2\n2026-03-02,2,1", want: "1 line would be rejected"},
 		{file: "ts,due\n" + day + ",14.03.2026", want: "due VARCHAR"},
 		{file: "ts,v\n03/04/2026,1\n04/04/2026,1", want: "'%d/%m/%Y' (3 April 2026) or '%m/%d/%Y' (4 March 2026)"},
 		{file: "ts,v\n" + strings.Repeat("03/04/2026,1\n", 3000) + "03/13/2026,1", want: "from 2026-03-04T"},
@@ -430,6 +435,12 @@ func TestBind(t *testing.T) {
 		{"P (mW)", "P (MW),P (mW)", "P (MW)* P (mW)"},
 		{"v,v_2", "v,v", "v v_2"},
 		{"line2_temp", "Line2.Temp", "line2_temp"},
+		{"", "%,€,", "%* €* column3*"},
+		{"%,€", "€", "€"},
+		{"column1,column2", "€,%", "refused"},
+		{"column1,v", "#,v", "column1 v"},
+		{"", "A– (kWh),Energy ↑,I≥,Temp – Inlet", "a_minus_kwh* energy_up* i_ge* temp_inlet*"},
+		{"energy_up", "Energy ↓", "energy_down*"},
 	} {
 		columns := []sql.Column{{Name: "ts"}}
 		for _, name := range strings.FieldsFunc(c.table, func(r rune) bool { return r == ',' }) {

@@ -125,7 +125,7 @@ func (c *csvCodec) mayBeHeader(fields []Field) bool {
 		case text == "":
 		case strings.EqualFold(text, h.texts[h.time[0]]):
 			return usedWidth(fields) > 1
-		case unicode.IsDigit(rune(text[0])) || isDecimal(text):
+		case isDecimal(text) || unicode.IsDigit(rune(text[0])) && !h.isName[text]:
 			numbers++
 		default:
 			known += count(h.isName[text])

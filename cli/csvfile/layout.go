@@ -33,6 +33,7 @@ type layout struct {
 	header    record
 	sample    []Field // the first row
 	rival     int64   // another line that could as well be the header
+	isSplit   bool    // the names begin in the line above the header
 
 	// These fields rank the layout, in this order.
 	timedRows int // rows that fit the header and have a time
@@ -79,6 +80,9 @@ func (m *importer) findLayout(ctx context.Context, key string) (layout, error) {
 	case best.rival > 0:
 		return best, fmt.Errorf("line %d or line %d may name the columns: use --skip-lines %d or --skip-lines %d",
 			best.header.line, best.rival, best.header.line-1, best.rival-1)
+	case best.isSplit:
+		return best, fmt.Errorf("line %d repeats a name, and the line above it seems to tell those columns apart: "+
+			"name the columns with --header and --skip-lines %[1]d", best.header.line)
 	}
 	return best, nil
 }
@@ -132,6 +136,7 @@ func (m *importer) splitHead(head string, delimiter byte, key string) layout {
 		l.header = records[0]
 	default:
 		l.header, l.rival = f.choose()
+		l.isSplit = f.continuesNames(l.header)
 	}
 	if len(l.header.fields) < 2 {
 		return l
@@ -278,4 +283,26 @@ func (f *headerFinder) choose() (best record, rival int64) {
 		}
 	}
 	return best, rival
+}
+
+// continuesNames reports whether two fields of header are equal, and the fields directly above them differ.
+// Spreadsheets put the devices in one line, and what each of them measures in the next.
+func (f *headerFinder) continuesNames(header record) bool {
+	i := slices.IndexFunc(f.records, func(rec record) bool { return rec.line == header.line-1 })
+	if i < 0 {
+		return false
+	}
+
+	above := f.records[i].fields
+	groups, group := map[string]string{}, "" // by name, the text above its first field
+	for n, field := range header.fields {
+		if n < len(above) && !above[n].isBlank() { // a merged cell has its text only in the first field
+			group = above[n].Text
+		}
+		if first, found := groups[field.Text]; found && first != group && !field.isBlank() {
+			return true
+		}
+		groups[field.Text] = group
+	}
+	return false
 }
