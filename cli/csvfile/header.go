@@ -177,11 +177,24 @@ func (h *header) find(flag string, values []string) (fields []int, _ error) {
 			i = slices.Index(h.names, spelledName(value, -1))
 		}
 		if i < 0 {
+			i = h.findPlain(value)
+		}
+		if i < 0 {
 			return nil, fmt.Errorf("%s: the file has no column %q, only %.300s", flag, value, strings.Join(h.names, ", "))
 		}
 		fields = append(fields, i)
 	}
 	return fields, nil
+}
+
+// findPlain returns the only field with the given plainName, or -1. A table may have that name for its column.
+func (h *header) findPlain(name string) int {
+	hasName := func(text string) bool { return plainName(text, -1) == name }
+	i := slices.IndexFunc(h.texts, hasName)
+	if slices.ContainsFunc(h.texts[i+1:], hasName) {
+		return -1
+	}
+	return i
 }
 
 var (
@@ -232,6 +245,7 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 
 	date, clock := slices.IndexFunc(candidates, isDate), slices.IndexFunc(candidates, isClock)
 	isSplit := date >= 0 && clock >= 0
+	dated := slices.DeleteFunc(slices.Clone(candidates), isClock)
 	switch {
 	case len(candidates) == 0:
 		return fmt.Errorf("column %q is missing: name the column with the time in --time-column; "+
@@ -243,9 +257,14 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 	case isSplit:
 		return fmt.Errorf("several columns may hold the time: name a date and a time of day, as in --time-column %s,%s",
 			h.names[candidates[date]], h.names[candidates[clock]])
-	default:
-		return fmt.Errorf("several columns may hold the time: use --time-column %s or --time-column %s",
+	case len(dated) == 0:
+		return fmt.Errorf("%s and %s have only a time of day: name the column with the date too, as in --time-column DATE,%[1]s",
 			h.names[candidates[0]], h.names[candidates[1]])
+	case len(dated) == 1:
+		return fmt.Errorf("several columns may hold the time: use --time-column %s if it has the whole time, or else --time-column %[1]s,%s",
+			h.names[dated[0]], h.names[candidates[clock]])
+	default:
+		return fmt.Errorf("several columns may hold the time: use --time-column %s or --time-column %s", h.names[dated[0]], h.names[dated[1]])
 	}
 	h.kept = slices.DeleteFunc(h.kept, func(i int) bool { return slices.Contains(h.time, i) })
 	return nil

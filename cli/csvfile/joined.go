@@ -87,6 +87,8 @@ func (c *csvCodec) startsPart(rec record) bool {
 	ignored, isTop := p.top[topKey(rec)]
 	switch {
 	case isTop:
+	case separatorLine.MatchString(rec.text):
+		return true
 	case c.mayBeHeader(rec.fields):
 		p.unknown = rec.line
 	case !p.hasRows: // such as a line of units
