@@ -74,10 +74,10 @@ func scanDate(s string) (d writtenDate, ok bool) {
 
 // scanClock consumes all that follows a date: nothing, or a time of day with an optional AM, PM or offset.
 func (p *timeParts) scanClock(s string) (ok bool) {
-	if s == "" {
+	if s == "" || s == "." {
 		return true
 	}
-	clock := strings.TrimLeft(s, "T, ")
+	clock := strings.TrimLeft(strings.TrimPrefix(s, " - "), "T,. \u00a0")
 	p.second, p.fraction = "0", "0"
 	ok = clock != s
 	for i, directive := range []byte("HMSf") {
@@ -96,6 +96,7 @@ func (p *timeParts) scanClock(s string) (ok bool) {
 	} else {
 		p.halfDay = ""
 	}
+	clock = strings.Replace(clock, "GMT", "UTC", 1)
 	p.offset = clock // convertISO checks it
 	return ok && p.minute != "" && strings.Trim(clock, "+-:ZUTC"+digits) == ""
 }

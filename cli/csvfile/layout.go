@@ -22,7 +22,7 @@ const timeStart = `(\d{1,4}[-/. ]+(\d\d?|\pL{3,9})[-/., ]+\d{1,4}|\pL{3,9} \d\d?
 
 var (
 	containsTime  = regexp.MustCompile(timeStart)
-	wholeTime     = regexp.MustCompile(`^(` + weekdayName + `)?` + timeStart + `(?i:[-+\d:., TZUCAPM]*)$`)
+	wholeTime     = regexp.MustCompile(`^(` + weekdayName + `)?` + timeStart + `(?i:[-+\d:., TZUCAPMG]*)$`)
 	timeWord      = regexp.MustCompile(`(?i)(^|\PL)(time|date|zeit|uhrzeit|datum|fecha|tijd)(\PL|$|time|stamp|stempel|punkt)`)
 	separatorLine = regexp.MustCompile(`^"?sep=([,;|\t])"?[,;|\t]*\s*$`) // Excel's way to name the delimiter
 )

@@ -131,10 +131,10 @@ func (p *timeParts) scan(directive byte, s string, padded bool) (rest string, ok
 	return p.scanMonthName(s)
 }
 
-// scanMonthName consumes the English name of a month, or its first three letters.
+// scanMonthName consumes the English name of a month, its first three letters, or Sept.
 func (p *timeParts) scanMonthName(s string) (rest string, ok bool) {
 	for month := time.January; month <= time.December; month++ {
-		for _, name := range []string{month.String(), month.String()[:3]} {
+		for _, name := range []string{month.String(), month.String()[:3+count(month == time.September)], month.String()[:3]} {
 			if len(s) >= len(name) && strings.EqualFold(s[:len(name)], name) {
 				p.month = strconv.Itoa(int(month))
 				return s[len(name):], true
