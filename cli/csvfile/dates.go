@@ -197,3 +197,53 @@ func (e *dateEvidence) decide(t timeReader) (dateOrder, error) {
 	}
 	return anyOrder, fmt.Errorf("line %d: %w: %w", unclear.line, errDateOrder, t.explain(unclear.text))
 }
+
+// clockRange matches the end of 2026-03-14 08:00-08:15. That may be a period, or a time with an offset.
+var clockRange = regexp.MustCompile(`[ T](\d\d?):(\d\d)-(\d\d):(\d\d)$`)
+
+// A period holds the two parts of a clockRange, in minutes.
+type period struct{ start, end int }
+
+func periodOf(text string) (p period, ok bool) {
+	const tail = len("00:00-00:00")
+	if len(text) <= tail || text[len(text)-len("-00:00")] != '-' { // most times need no regular expression
+		return p, false
+	}
+	match := clockRange.FindStringSubmatch(text[len(text)-tail-1:])
+	if match == nil {
+		return p, false
+	}
+	number := func(i int) int {
+		n, _ := strconv.Atoi(match[i]) // digits
+		return n
+	}
+	return period{60*number(1) + number(2), 60*number(3) + number(4)}, true
+}
+
+// periodEvidence tells periods from times with an offset.
+type periodEvidence struct {
+	first   sample
+	bounds  period // of first
+	noZone  bool   // an end is the offset of no zone
+	moves   bool   // an end differs from the first
+	unequal bool   // a length differs from the first
+}
+
+func (e *periodEvidence) add(p period, text string, line int64) {
+	if e.first.count == 0 {
+		e.bounds = p
+	}
+	e.first.add(text, line)
+	e.noZone = e.noZone || p.end > 12*60 || p.end%30 != 0
+	e.moves = e.moves || p.end != e.bounds.end
+	e.unequal = e.unequal || (p.end-p.start-e.bounds.end+e.bounds.start)%(24*60) != 0
+}
+
+// check returns an error if the times are periods.
+func (e *periodEvidence) check() error {
+	if !e.noZone && (!e.moves || e.unequal) {
+		return nil
+	}
+	return fmt.Errorf("line %d has %q, which seems to be a period: keep only its start or its end; "+
+		"if it ends with an offset, use --time-format with %%z", e.first.line, e.first.text)
+}

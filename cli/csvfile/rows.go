@@ -63,6 +63,9 @@ type parsedTime struct {
 	timestamp
 	err  error
 	date dateForm // if the survey needs it as evidence
+
+	period   period // likewise
+	isPeriod bool
 }
 
 // splitBindings must follow any change to c.bindings or to the reading.
@@ -180,6 +183,9 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	case last.date.isDate:
 		c.dates.add(last.date, text, r.line)
 	}
+	if last.isPeriod {
+		c.periods.add(last.period, text, r.line)
+	}
 
 	if !valid {
 		return fieldError{h.names[h.time[0]], last.err}
@@ -199,6 +205,9 @@ func (c *csvCodec) parseTime(text string) parsedTime {
 	p.timestamp, p.err = c.times.read(text)
 	if c.surveying && (p.written || p.err != nil && !errors.Is(p.err, errSkipped)) {
 		p.date = formOf(text)
+	}
+	if c.surveying && c.TimeFormat == "" {
+		p.period, p.isPeriod = periodOf(text)
 	}
 
 	// A lookup costs as much as parsing ISO 8601 without a zone's rules.

@@ -127,6 +127,7 @@ func (m *importer) refuse(cause error) error {
 // evidence is what one survey collects about a CSV file.
 type evidence struct {
 	dates    dateEvidence
+	periods  periodEvidence
 	profiles []profile // by field
 	repeats  bool      // the zone repeats the time of a row
 }
@@ -179,7 +180,7 @@ func (c *csvCodec) revise() error {
 		c.Format.DecimalComma, numberDoubt = numbers.decideComma(trustsPoint, c.Format.Delimiter == ';')
 	}
 	c.grouped = numbers.hasGroups(c.Format.DecimalComma)
-	return cmp.Or(dateDoubt, numberDoubt)
+	return cmp.Or(c.periods.check(), dateDoubt, numberDoubt)
 }
 
 // describeReading returns the arguments and decisions that must be unchanged for an import to resume.
