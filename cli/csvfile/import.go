@@ -86,6 +86,7 @@ type row struct {
 type notes struct {
 	unguarded        int32 // the texts that have lost an apostrophe
 	truncated, local bool  // as in timestamp, for any time
+	shifted          bool  // likewise
 	garbled          bool  // a text has bytes that the encoding lacks
 	nullText         bool  // a text is the word NULL without quotes
 	trimmed          bool  // a tag has lost spaces
@@ -95,12 +96,15 @@ func (n *notes) merge(other notes) {
 	n.unguarded += other.unguarded
 	n.truncated = n.truncated || other.truncated
 	n.local = n.local || other.local
+	n.shifted = n.shifted || other.shifted
 	n.garbled = n.garbled || other.garbled
 	n.nullText = n.nullText || other.nullText
 	n.trimmed = n.trimmed || other.trimmed
 }
 
-func (n *notes) noteTime(ts timestamp) { n.merge(notes{truncated: ts.truncated, local: ts.local}) }
+func (n *notes) noteTime(ts timestamp) {
+	n.merge(notes{truncated: ts.truncated, local: ts.local, shifted: ts.shifted})
+}
 
 // setTime sets the timestamp of r.
 func (r *row) setTime(ts timestamp) {

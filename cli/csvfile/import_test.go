@@ -476,3 +476,23 @@ func TestBind(t *testing.T) {
 		}
 	}
 }
+
+// London agrees with UTC only in winter. Each time of a line counts, not only that of its row.
+func TestClusterZoneMakesTimesAmbiguous(t *testing.T) {
+	london, _ := ParseZone("Europe/London")
+	for line, isRefused := range map[string]bool{
+		"2026-01-01 08:00,2026-01-02 08:00":  false,
+		"2026-07-01 08:00,2026-01-02 08:00":  true,
+		"2026-01-01 08:00,2026-07-02 08:00":  true,
+		"2026-07-01 08:00Z,2026-01-02 08:00": false,
+	} {
+		m, err := newTestImporter(t, []byte("ts,due\n"+line), Options{Create: true, DryRun: true})
+		if err == nil {
+			m.db.zone, m.times.rival = london, london
+			err = newCSVCodec(m).createTable(t.Context())
+		}
+		if strings.Contains(fmt.Sprint(err), "--timezone Europe/London") != isRefused {
+			t.Errorf("%s: got %v", line, err)
+		}
+	}
+}

@@ -105,6 +105,9 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 		format: m.TimeFormat, zone: cmp.Or(m.Zone, time.UTC), now: m.db.now,
 		precision: m.db.precision, defaultUnit: m.db.precision.Unit(), allowUnlikely: m.AllowUnlikelyTimes,
 	}
+	if m.Zone == nil {
+		m.times.rival = m.db.zone
+	}
 
 	if m.Syntax == LineProtocol {
 		m.times.defaultUnit = time.Nanosecond

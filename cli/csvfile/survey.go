@@ -94,10 +94,8 @@ func (m *importer) tally(r *row, rejected bool) error {
 		s.reject(r)
 		return nil
 	}
-	if r.local && m.Zone == nil && s.shiftedLine == 0 {
-		if _, offset := m.db.precision.Time(r.time).In(m.db.zone).Zone(); offset != 0 {
-			s.shiftedLine = r.line
-		}
+	if r.shifted && s.shiftedLine == 0 {
+		s.shiftedLine = r.line
 	}
 	return s.add(r)
 }

@@ -45,10 +45,11 @@ type timestamp struct {
 	ticks     int64
 	truncated bool // the text was more precise
 	local     bool // the text had no offset
+	shifted   bool // the text would be another moment in timeReader.rival
 	written   bool // the text was read by convertWritten
 }
 
-// timeReader converts times. All its fields except format, order and allowUnlikely are required.
+// timeReader converts times. All its fields except format, order, rival and allowUnlikely are required.
 type timeReader struct {
 	format      string    // empty, a key of units, or a pattern
 	order       dateOrder // if format is empty
@@ -56,6 +57,7 @@ type timeReader struct {
 	precision   sql.Precision
 	defaultUnit time.Duration // of a number, if format is empty
 	now         time.Time
+	rival       *time.Location // the cluster's zone, if no flag has chosen between it and UTC
 
 	allowUnlikely bool // skip checkUnit
 }
@@ -179,6 +181,10 @@ func (t timeReader) convertISO(s string) (timestamp, error) {
 
 	ts, err := t.timestampOf(at)
 	ts.local = local
+	if local && t.rival != nil {
+		_, offset := at.In(t.rival).Zone()
+		ts.shifted = offset != 0
+	}
 	return ts, cmp.Or(err, zoneErr)
 }
 
