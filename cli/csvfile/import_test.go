@@ -496,3 +496,40 @@ func TestClusterZoneMakesTimesAmbiguous(t *testing.T) {
 		}
 	}
 }
+
+func TestLinesOfLineProtocol(t *testing.T) {
+	for file, want := range map[string]string{
+		"m,t=a\rb v=1 1\nm v=2 2\r\n":  "m,t=a\rb v=1 1\n|m v=2 2\r\n",
+		"m v=1 1\rbad\rm v=2 2\r":      "m v=1 1\r|bad\r|m v=2 2\r",
+		"m s=L\"a\\\"\nb\" 1\nm v=2 2": "m s=L\"a\\\"\nb\" 1\n|m v=2 2",
+	} {
+		var got []string
+		r := newReader(strings.NewReader(file), ',', LineProtocol)
+		for rec, err := r.next(); err == nil; rec, err = r.next() {
+			got = append(got, rec.text)
+		}
+		if strings.Join(got, "|") != want {
+			t.Errorf("%q: got %q", file, got)
+		}
+	}
+
+	// Otherwise each invalid line would cost a copy of the reader's largest window.
+	const invalid = "m s=\"a\",v=n/a 1\n"
+	if _, n, _ := splitLine(nil, invalid+"m v=1 2\n"); n != len(invalid) {
+		t.Errorf("examined %d bytes for a line of %d", n, len(invalid))
+	}
+}
+
+func TestLineProtocolWithoutMarkNeedsEncoding(t *testing.T) {
+	for _, first := range []string{"", "\n", "# comment\n"} {
+		file, _ := unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewEncoder().String(first + "m v=1 1772352000000\n")
+		m, err := newTestImporter(t, []byte(file), Options{Syntax: LineProtocol})
+		if err == nil {
+			m.codec = &lineCodec{importer: m}
+			err = m.survey(t.Context(), allLines, nil)
+		}
+		if !strings.Contains(fmt.Sprint(err), "--encoding") {
+			t.Errorf("after %q: got %v", first, err)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -22,17 +23,28 @@ import (
 func splitLine(_ []Field, data string) (_ []Field, n int, err error) {
 	line, rest := cutLine(data)
 	n = len(data) - len(rest)
-	if !strings.Contains(line, `"`) || isRemark(line) {
+	endsWithCR := strings.HasSuffix(data[:n], "\r")
+	if !endsWithCR && !strings.Contains(line, `"`) || isRemark(line) {
 		return nil, n, nil
 	}
 	if _, _, err = influx.ParsePoint([]byte(line)); err == nil {
 		return nil, n, nil
 	}
-	if _, n, err = influx.ParsePoint([]byte(data)); err != nil { // a string may contain line breaks
-		return nil, len(data), err
+
+	// A string may contain line breaks, and a tag may contain a CR. readPoint reports any other fault.
+	inString := openString.MatchString(line)
+	if !inString && !endsWithCR {
+		return nil, n, nil
+	}
+	_, n, longErr := influx.ParsePoint([]byte(data))
+	if longErr != nil || !inString && data[n-1] != '\n' {
+		return nil, len(data), cmp.Or(longErr, err)
 	}
 	return nil, n, nil
 }
+
+// openString matches a line that may end within a string.
+var openString = regexp.MustCompile(`=[Ll]?"(?:[^"\\]|\\.?)*$`)
 
 // isRemark reports whether line is empty, a comment, or a statement at the start of an export.
 func isRemark(line string) bool {
@@ -72,7 +84,7 @@ func (c *lineCodec) convert(rec record, rows []row) ([]row, error) {
 		return rows, c.checkContext(rec)
 	}
 	// UTF-16 without a byte order mark is valid UTF-8, in which every other byte is zero.
-	isUTF16 := len(rec.text) > 1 && (rec.text[0] == 0 || rec.text[1] == 0) && rec.line == 1
+	isUTF16 := len(rec.text) > 3 && (rec.text[0] == 0) != (rec.text[1] == 0) && (rec.text[2] == 0) != (rec.text[3] == 0)
 	if c.Encoding == "" && (isUTF16 || !utf8.ValidString(rec.text)) {
 		return rows, fmt.Errorf("line %d is not in UTF-8: %s", rec.line, encodingAdvice)
 	}
