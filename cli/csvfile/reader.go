@@ -80,14 +80,17 @@ func (rec *record) isBlank() bool { return rec.fault == nil && usedWidth(rec.fie
 // The fields of a record are valid until the next record is read. Its texts are parts of a larger string,
 // so they must be cloned to be kept for long.
 type reader struct {
-	in     io.Reader
-	split  splitFunc
-	window string // the bytes that were read, but not consumed; at most maxRecordBytes
-	err    error  // of in, after the window
-	buffer []byte
-	fields []Field
-	offset int64 // the bytes consumed
-	lines  int64 // the lines consumed
+	in    io.Reader
+	split splitFunc
+	// splitAtLF, unless nil, is split for a record in which a CR alone is no line end. It fails unless the record fits the header.
+	splitAtLF splitFunc
+	endsCR    bool   // the previous record has ended with a CR alone
+	window    string // the bytes that were read, but not consumed; at most maxRecordBytes
+	err       error  // of in, after the window
+	buffer    []byte
+	fields    []Field
+	offset    int64 // the bytes consumed
+	lines     int64 // the lines consumed
 }
 
 const minWindowBytes = 64 << 10
@@ -134,6 +137,15 @@ func (r *reader) next() (record, error) {
 		// Each of several joined files may begin with a byte order mark.
 		data := strings.TrimPrefix(r.window, ByteOrderMark)
 		fields, n, fault := r.split(r.fields[:0], data)
+		if fault == nil && r.mayContainCR(data, n) {
+			// The rest of a text would otherwise be cut off. This attempt must not overwrite fields.
+			switch whole, length, err := r.splitAtLF(nil, data); {
+			case err == nil:
+				fields, n = whole, length
+			case length == len(data) && r.extend():
+				continue
+			}
+		}
 		if n == len(data) { // the record may continue
 			switch {
 			case r.extend():
@@ -149,13 +161,29 @@ func (r *reader) next() (record, error) {
 		}
 
 		rec := record{line: r.lines + 1, text: data[:n], fields: fields}
-		r.fields = fields
+		r.fields, r.endsCR = fields, strings.HasSuffix(rec.text, "\r")
 		r.consume(len(r.window) - len(data) + n)
 		r.lines++
 		for _, rest := cutLine(rec.text); rest != ""; _, rest = cutLine(rest) {
 			r.lines++
 		}
 		return rec, nil
+	}
+}
+
+// mayContainCR reports whether a CR alone ends the first n bytes of data, in a file whose lines end otherwise.
+func (r *reader) mayContainCR(data string, n int) bool {
+	return n > 0 && n < len(data) && data[n-1] == '\r' && data[n] != '\r' && r.splitAtLF != nil && !r.endsCR
+}
+
+// expectFields sets r.splitAtLF.
+func (r *reader) expectFields(width int, delimiter byte, syntax Syntax) {
+	r.splitAtLF = func(fields []Field, data string) (_ []Field, n int, err error) {
+		fields, n, err = parseFields(fields, data, delimiter, syntax, '\n')
+		if err == nil && (len(fields) != width || data[n-1] != '\n') {
+			err = errors.New("the line does not fit the header")
+		}
+		return fields, n, err
 	}
 }
 
@@ -211,6 +239,11 @@ func (r *reader) skipLine(fault error) (record, error) {
 
 // parseRecord is the splitFunc of CSV.
 func parseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ []Field, n int, err error) {
+	return parseFields(fields, data, delimiter, syntax, '\r')
+}
+
+// parseFields splits a record that ends with LF, CR LF, or the byte lineEnd.
+func parseFields(fields []Field, data string, delimiter byte, syntax Syntax, lineEnd byte) (_ []Field, n int, err error) {
 	for len(fields) < maxFields {
 		if n < len(data) && data[n] == ' ' {
 			n += spacesBeforeQuotes(data[n:], delimiter)
@@ -225,8 +258,11 @@ func parseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ 
 
 		start := n + len(quoted)
 		end := start
-		for end < len(data) && data[end] != delimiter && data[end] != '\n' && data[end] != '\r' {
+		for end < len(data) && data[end] != delimiter && data[end] != '\n' && data[end] != lineEnd {
 			end++
+		}
+		if end > start && data[end-1] == '\r' && strings.HasPrefix(data[end:], "\n") {
+			end--
 		}
 		bare := data[start:end]
 		last := end == len(data) || data[end] != delimiter

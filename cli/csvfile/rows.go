@@ -101,6 +101,9 @@ func (c *csvCodec) open(ctx context.Context) (*reader, error) {
 	if err == nil && c.Header == "" {
 		_, err = r.next()
 	}
+	if err == nil {
+		r.expectFields(c.header.width, c.Format.Delimiter, c.Syntax)
+	}
 	return r, err
 }
 
