@@ -157,6 +157,7 @@ func TestInfer(t *testing.T) {
 		{file: "ts,note,v\n" + day + ",a\rb,1\n2026-03-02,c,2\r2026-03-03,d,3\n", want: "Would import 3 rows"},
 		{file: "ts,note\r\n" + day + ",a\rb\r\n", want: " a·b\n"},
 		{file: "ts,note\n" + day + ",a\r\r\n", want: " a\n"},
+		{file: "tbname,ts,d,v\nt," + day + ", p1,1", options: Options{Tags: []string{"d"}}, want: "are removed in 1 line"},
 		{file: "ts,due\n" + day + ",14.03.2026", want: "due VARCHAR"},
 		{file: "ts,v\n03/04/2026,1\n04/04/2026,1", want: "'%d/%m/%Y' (3 April 2026) or '%m/%d/%Y' (4 March 2026)"},
 		{file: "ts,v\n" + strings.Repeat("03/04/2026,1\n", 3000) + "03/13/2026,1", want: "from 2026-03-04T"},

@@ -278,6 +278,9 @@ func TestImportIntoPlant(t *testing.T) {
 	run(0, "Imported 1 row", "pumps", "ts,pump,kwh\n"+at+",'=P4,1\n", "--raw-text")
 	checkData(t, c, "SELECT pump, COUNT(*) FROM d.pumps GROUP BY pump ORDER BY 1", "[['=P4 1] [=P4 1] [p1 1] [p2 2] [p3  2]]")
 
+	run(0, "Imported 1 row", "exact", "tbname,ts,v,pump\nt1,"+at+",1, p1\n", "--create", "--tags", "pump", "--raw-text")
+	checkData(t, c, "SELECT pump FROM d.exact", "[[ p1]]")
+
 	states := "signal,time,running\nP1," + at + ",Running\nP1," + later + ",STOPPED\n"
 	run(1, "with --true", "runs", states)
 	run(0, "Imported 2 rows", "runs", states, "--true", "Running", "--false", "Stopped")
