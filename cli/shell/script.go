@@ -160,12 +160,12 @@ func (r *scriptReader) scan() (s statement) {
 		at := r.at
 		if len(r.text) == 0 {
 			s.start = at
-			if r.skipMark() {
-				continue
-			}
+		}
+		if r.skip(textfile.Mark) { // of a file that was appended to another
+			continue
 		}
 
-		switch c := r.take(false); {
+		switch c := r.takeOutsideQuotes(); {
 		case c <= ' ':
 			if len(r.text) == 1 && r.err == nil { // white space before the statement
 				r.text = r.text[:0]
@@ -194,16 +194,26 @@ func (r *scriptReader) scan() (s statement) {
 	return s
 }
 
-// skipMark skips the byte order mark of a file that was appended to another, and reports whether there was one.
-func (r *scriptReader) skipMark() bool {
-	if !r.follows(textfile.Mark[0]) {
+// skip discards character if it is next, and reports whether it was.
+func (r *scriptReader) skip(character string) bool {
+	if !r.follows(character[0]) {
 		return false
 	}
-	if next, _ := r.in.Peek(len(textfile.Mark)); string(next) != textfile.Mark {
+	if next, _ := r.in.Peek(len(character)); string(next) != character {
 		return false
 	}
-	_, r.err = r.in.Discard(len(textfile.Mark))
+	_, r.err = r.in.Discard(len(character))
 	return true
+}
+
+// takeOutsideQuotes is take, but reads a no-break space as a space. Statements that are copied from a web page have those.
+func (r *scriptReader) takeOutsideQuotes() byte {
+	if len(r.text) >= maxStatementBytes || !r.skip("\u00a0") {
+		return r.take(false)
+	}
+	r.at.column++
+	r.text = append(r.text, ' ')
+	return ' '
 }
 
 // takeComment reads the rest of a comment that began with /*, and reports whether it is closed.

@@ -20,7 +20,9 @@ func TestSavedScripts(t *testing.T) {
 	want := []string{"-- Übersicht\nSELECT 1", "SELECT 2 -- two\n  FROM t\\G", "SELECT 'a;b'"}
 	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(clean)
 	joined := "\ufeff" + strings.Replace(clean, "SELECT 2", "\ufeffSELECT 2", 1)
-	for _, saved := range []string{clean, joined, utf16, strings.ReplaceAll(clean, "\n", "\r")} {
+	afterComment := strings.Replace(clean, "SELECT 1", "\ufeffSELECT 1", 1)
+	pasted := strings.NewReplacer("SELECT ", "SELECT\u00a0", ";\n", ";\u00a0\n").Replace(clean) + ";\u00a0"
+	for _, saved := range []string{clean, joined, afterComment, pasted, utf16, strings.ReplaceAll(clean, "\n", "\r")} {
 		var got []string
 		err := eachStatement("", iotest.OneByteReader(strings.NewReader(saved)), func(text string) error {
 			got = append(got, text)
