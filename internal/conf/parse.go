@@ -76,7 +76,6 @@ var assignment = regexp.MustCompile(`^\s*(\w+)(?:\s*(=)|(:))`)
 
 // readLine is like read, but names a sign between the key and the value if the line is invalid.
 func (p *parser) readLine(line string) {
-	line = strings.TrimPrefix(line, textfile.Mark) // of a file that was appended
 	before := len(p.errs)
 	p.read(line)
 	if m := assignment.FindStringSubmatch(line); m != nil && len(p.errs) > before {

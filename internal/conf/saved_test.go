@@ -42,3 +42,10 @@ func TestBareNumbers(t *testing.T) {
 		}
 	}
 }
+
+func TestAppendedFile(t *testing.T) {
+	const file = "keep 7\n\ufeffdropGrace 7\n"
+	if _, warnings, err := Parse("f", strings.NewReader(file)); err != nil || len(warnings) != 1 {
+		t.Errorf("got %q and %v, want a warning about the unit", warnings, err)
+	}
+}

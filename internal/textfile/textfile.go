@@ -43,10 +43,10 @@ func LineEnd[T string | []byte](text T) int {
 	return 1
 }
 
-var lineFeeds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+var lineFeeds = strings.NewReplacer("\r\n"+Mark, "\n", "\r"+Mark, "\n", "\n"+Mark, "\n", "\r\n", "\n", "\r", "\n")
 
-// ReadAll returns the text of r, with LF at the end of each line. It suits formats in which no value
-// contains a line end.
+// ReadAll returns the text of r, with LF at the end of each line, and without the byte order marks of
+// joined files. It suits formats in which no value contains a line end.
 func ReadAll(r io.Reader) (string, error) {
 	b, err := io.ReadAll(NewReader(r, nil))
 	return lineFeeds.Replace(string(b)), err

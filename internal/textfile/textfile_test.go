@@ -13,6 +13,7 @@ func TestReadAll(t *testing.T) {
 	for file, want := range map[string]string{
 		"":                              "",
 		"a":                             "a",
+		"a\r\n\ufeffb\n\ufeffc":         "a\nb\nc",
 		"\ufeff":                        "",
 		"\ufeffé\r\nb\rc\n\r":           "é\nb\nc\n\n",
 		"\xff\xfe\xe9\x00\r\x00\n\x00":  "é\n",
