@@ -92,7 +92,8 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 	hasTag := slices.ContainsFunc(bindings, func(b binding) bool { return b.isTag })
 	if s.hasDeviceTags() && !b.taken[tbname] && !hasTag {
 		return nil, fmt.Errorf(`column "tbname" is missing: a super table needs it, or a tag, to select the child table; `+
-			"for a file of one device, use --set %s=VALUE, and for a column for each device, --columns-as %[1]s", s.columns[len(s.columns)-s.tags].Name)
+			"for a file of one device, use --set %s=VALUE, and for a column for each device, --columns-as %[1]s",
+			s.columns[len(s.columns)-s.tags].Name)
 	}
 	return bindings, nil
 }
@@ -124,7 +125,7 @@ func (h *header) shared(nameOf func(string, int) string) map[int]bool {
 
 // hasSymbol reports whether plainName drops a character that may be all that tells text from another.
 func hasSymbol(text string) bool {
-	return sign.MatchString(text) || strings.ContainsFunc(text, func(r rune) bool { return unicode.IsSymbol(r) || strings.ContainsRune("%‰#*", r) })
+	return sign.MatchString(text) || strings.ContainsFunc(text, unicode.IsSymbol) || strings.ContainsAny(text, "%‰#*")
 }
 
 // take binds field to the column with the index i, unless either is bound already.

@@ -261,10 +261,12 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 		return fmt.Errorf("%s and %s have only a time of day: name the column with the date too, as in --time-column DATE,%[1]s",
 			h.names[candidates[0]], h.names[candidates[1]])
 	case len(dated) == 1:
-		return fmt.Errorf("several columns may hold the time: use --time-column %s if it has the whole time, or else --time-column %[1]s,%s",
+		return fmt.Errorf("several columns may hold the time: "+
+			"use --time-column %s if it has the whole time, or else --time-column %[1]s,%s",
 			h.names[dated[0]], h.names[candidates[clock]])
 	default:
-		return fmt.Errorf("several columns may hold the time: use --time-column %s or --time-column %s", h.names[dated[0]], h.names[dated[1]])
+		return fmt.Errorf("several columns may hold the time: use --time-column %s or --time-column %s",
+			h.names[dated[0]], h.names[dated[1]])
 	}
 	h.kept = slices.DeleteFunc(h.kept, func(i int) bool { return slices.Contains(h.time, i) })
 	return nil

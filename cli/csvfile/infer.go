@@ -239,14 +239,16 @@ func (p *profile) doubt(cells *cellReader) error {
 		return fmt.Errorf("line %d has %q, and no line has another value: if that means no value, use --null '%[2]s'",
 			p.bareNull.line, p.bareNull.text)
 	case t.Numeric() && unreadable.count > 0:
-		return fmt.Errorf("line %d has %q, but other numbers have another decimal separator: correct the file", unreadable.line, unreadable.text)
+		return fmt.Errorf("line %d has %q, but other numbers have another decimal separator: correct the file",
+			unreadable.line, unreadable.text)
 	case len(words) == 0, t == sql.TypeBool, isText && !t.Numeric():
 		return nil
 	case quantities.count > 0 && p.count(kindCode) == 0:
 		return fmt.Errorf("line %d has %q, which would be stored as text: export the file with plain numbers, without units",
 			quantities.line, quantities.text)
 	case p.count(kindMarker) == p.values:
-		return fmt.Errorf("line %d has %q, and no line has a number: if that means no value, use %s", words[0].line, words[0].text, nullFlags(words))
+		return fmt.Errorf("line %d has %q, and no line has a number: if that means no value, use %s",
+			words[0].line, words[0].text, nullFlags(words))
 	case numbers == 0:
 		return nil
 	case slices.ContainsFunc(words, isState): // --null would discard values
@@ -294,7 +296,8 @@ var placeholderTag = sql.Column{Name: fit.PlaceholderTag, Type: sql.TypeNChar, L
 
 // emptySchema is the schema of a table before --create adds the columns of the file.
 func emptySchema() schema {
-	return newSchema([]sql.Column{{Name: createdKey, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}}, []sql.Column{placeholderTag})
+	key := sql.Column{Name: createdKey, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}
+	return newSchema([]sql.Column{key}, []sql.Column{placeholderTag})
 }
 
 // markNewTags turns the bindings that --tags, --set and --columns-as name into tags of a new table.

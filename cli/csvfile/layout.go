@@ -257,7 +257,8 @@ func (f *headerFinder) rank(rec, row record) []int {
 		names += count(i != timeField && !field.isBlank())
 	}
 	fits := names > 0 && usedWidth(row.fields) <= len(rec.fields)
-	return []int{count(fits), count(f.namesTime(rec)), min(names, len(row.fields)-1), count(fits && timeWord.MatchString(rec.fields[timeField].Text))}
+	hasTimeWord := fits && timeWord.MatchString(rec.fields[timeField].Text)
+	return []int{count(fits), count(f.namesTime(rec)), min(names, len(row.fields)-1), count(hasTimeWord)}
 }
 
 // choose returns the best line above the first row, and the number of a line that is as good, if any.

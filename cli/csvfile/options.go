@@ -49,7 +49,8 @@ type Options struct {
 // Check returns an error if o is invalid.
 func (o Options) Check() error {
 	hasPattern := timeReader{format: o.TimeFormat}.hasPattern()
-	namesColumns := len(o.TimeColumns)+len(o.SkipColumns)+len(o.Nulls)+len(o.Header)+len(o.True)+len(o.False)+len(o.Set)+len(o.ColumnsAs) > 0
+	lists := slices.Concat(o.TimeColumns, o.SkipColumns, o.Nulls, o.True, o.False, o.Set)
+	namesColumns := len(lists) > 0 || o.Header != "" || o.ColumnsAs != ""
 	switch {
 	case !slices.Contains([]Syntax{CSV, Taos, LineProtocol}, o.Syntax):
 		return errors.New("--format must be csv, taos or lp")

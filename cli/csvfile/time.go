@@ -229,7 +229,8 @@ func parseLocal(s string, zone *time.Location) (time.Time, error) {
 
 	before, after := t.Add(-24*time.Hour).In(zone).Format("-07:00"), t.Add(24*time.Hour).In(zone).Format("-07:00")
 	if stamp.ShiftSeconds < 0 {
-		return t, fmt.Errorf("%w: if the source ignores daylight saving time, use a fixed offset, such as --timezone %s", errSkipped, before)
+		return t, fmt.Errorf("%w: if the source ignores daylight saving time, use a fixed offset, such as --timezone %s",
+			errSkipped, before)
 	}
 	return t, fmt.Errorf("%w: add its offset, or import the line with --timezone %s for the first time, or --timezone %s for the second",
 		errRepeated, before, after)

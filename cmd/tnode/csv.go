@@ -20,8 +20,14 @@ func csvFlags(more ...cli.Flag) []cli.Flag {
 	return append(append(hostFlags(),
 		&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` of the table"},
 		&cli.StringFlag{Name: "table", Usage: "`TABLE` or super table, spelled as SHOW lists it"},
-		&cli.StringFlag{Name: "delimiter", Usage: "`CHARACTER` between fields: ',', ';', '|' or 'tab'; import detects it, and export writes ','"},
-		&cli.BoolFlag{Name: "decimal-comma", Usage: "numbers are written as 1,5 instead of 1.5; import detects that, unless the file is ambiguous"},
+		&cli.StringFlag{
+			Name:  "delimiter",
+			Usage: "`CHARACTER` between fields: ',', ';', '|' or 'tab'; import detects it, and export writes ','",
+		},
+		&cli.BoolFlag{
+			Name:  "decimal-comma",
+			Usage: "numbers are written as 1,5 instead of 1.5; import detects that, unless the file is ambiguous",
+		},
 		&cli.BoolFlag{Name: "raw-text", Usage: "texts such as =1+1 have no apostrophe that keeps a spreadsheet from running them"},
 		&cli.BoolFlag{Name: "restart", Usage: "start from the beginning instead of resuming an interrupted run"},
 	), more...)

@@ -38,8 +38,9 @@ func importCommand() *cli.Command {
 			},
 			&cli.StringFlag{Name: "time-column", Usage: "`COLUMN` with the time, or several that are joined by spaces, such as Date,Time"},
 			&cli.StringFlag{
-				Name:  "time-format",
-				Usage: "`FORMAT` of times that import does not detect: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'",
+				Name: "time-format",
+				Usage: "`FORMAT` of times that import does not detect: s, ms, us or ns for Unix time, " +
+					"or a pattern such as '%d.%m.%Y %H:%M:%S'",
 			},
 			&cli.BoolFlag{
 				Name:  "allow-unlikely-times",
@@ -55,7 +56,11 @@ func importCommand() *cli.Command {
 				Value: new(textList),
 				Usage: "`TEXT` that means no value, such as NA; repeat the flag for several",
 			},
-			&cli.GenericFlag{Name: "true", Value: new(textList), Usage: "`WORD` that means true or 1, such as Running; repeat the flag for several"},
+			&cli.GenericFlag{
+				Name:  "true",
+				Value: new(textList),
+				Usage: "`WORD` that means true or 1, such as Running; repeat the flag for several",
+			},
 			&cli.GenericFlag{Name: "false", Value: new(textList), Usage: "`WORD` that means false or 0, such as Stopped"},
 			&cli.GenericFlag{Name: "set", Value: new(textList), Usage: "`TAG=VALUE` for all lines of a file that lacks the tag"},
 			&cli.StringFlag{Name: "columns-as", Usage: "store each value as a row of its own, with the name of its column in `TAG`"},
