@@ -80,17 +80,18 @@ func (rec *record) isBlank() bool { return rec.fault == nil && usedWidth(rec.fie
 // The fields of a record are valid until the next record is read. Its texts are parts of a larger string,
 // so they must be cloned to be kept for long.
 type reader struct {
-	in    io.Reader
-	split splitFunc
+	in     io.Reader
+	split  splitFunc
+	window string // the bytes that were read, but not consumed; at most maxRecordBytes
+	err    error  // of in, after the window
+	buffer []byte
+	fields []Field
+	offset int64 // the bytes consumed
+	lines  int64 // the lines consumed
+
 	// splitAtLF, unless nil, is split for a record in which a CR alone is no line end. It fails unless the record fits the header.
 	splitAtLF splitFunc
-	endsCR    bool   // the previous record has ended with a CR alone
-	window    string // the bytes that were read, but not consumed; at most maxRecordBytes
-	err       error  // of in, after the window
-	buffer    []byte
-	fields    []Field
-	offset    int64 // the bytes consumed
-	lines     int64 // the lines consumed
+	endsCR    bool // the previous record has ended with a CR alone
 }
 
 const minWindowBytes = 64 << 10
@@ -173,7 +174,8 @@ func (r *reader) next() (record, error) {
 
 // mayContainCR reports whether a CR alone ends the first n bytes of data, in a file whose lines end otherwise.
 func (r *reader) mayContainCR(data string, n int) bool {
-	return n > 0 && n < len(data) && data[n-1] == '\r' && data[n] != '\r' && r.splitAtLF != nil && !r.endsCR
+	isLoneCR := n > 1 && n < len(data) && data[n-1] == '\r' && data[n] != '\r'
+	return isLoneCR && r.splitAtLF != nil && !r.endsCR
 }
 
 // expectFields sets r.splitAtLF.
