@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -52,24 +53,33 @@ func (t *Table) List(ctx context.Context, account string) []Sender {
 	view := t.config.View()
 	for i, s := range list {
 		db, _ := view.Database(s.Database)
-		list[i].State = cmp.Or(s.State, s.stateIn(db))
+		user, _ := view.User(s.Account)
+		list[i].State = cmp.Or(s.State, s.stateIn(db, user))
 	}
 	return list
 }
 
-// stateIn returns the State of a sender to db, which is zero if it does not exist.
-func (s Sender) stateIn(db meta.Database) string {
+// stateIn returns the State of a sender with the account u to db. Each of the two is zero if it does not exist.
+func (s Sender) stateIn(db meta.Database, u meta.User) string {
 	silence := s.WriteAge - status.ArrivalDelay - db.SourceInterval // a pipe holds rows back for its interval
 	hasLimit := db.MaxSilence > 0 && s.WriteAge != status.Never
+	isOverdue := hasLimit && silence > db.MaxSilence
 	switch {
-	case hasLimit && silence > db.MaxSilence:
+	case isOverdue && maySend(u, db.Name): // otherwise the sender was retired, which also clears NO_DATA
 		return StateSilent
 	case s.FailureAge < min(s.WriteAge, status.ArrivalWindow):
 		return StateFailing
-	case !hasLimit && silence > status.ArrivalWindow:
+	case isOverdue, !hasLimit && silence > status.ArrivalWindow:
 		return StateIdle
 	}
 	return StateActive
+}
+
+// maySend reports whether u may store rows in at least one table of a database, directly or through a pipe.
+func maySend(u meta.User, database string) bool {
+	return u.Super || slices.ContainsFunc(u.Grants, func(g meta.Grant) bool {
+		return (g.Database == database || g.Database == "") && g.Privileges() != sql.Read
+	})
 }
 
 // lastWrites returns the senders in the totals that an account may see. They include every account that NO_DATA

@@ -381,6 +381,35 @@ func TestStates(t *testing.T) {
 	})
 }
 
+// NO_DATA advises to retire a collector by dropping its account or revoking its grant. That must end its mark too.
+func TestRetiredSenderIsNotSilent(t *testing.T) {
+	for name, c := range map[string]struct {
+		user meta.User
+		want string
+	}{
+		"INSERT on a table": {meta.User{Name: "feeder", Grants: []meta.Grant{{Database: "d", Table: "t", Insert: true}}}, StateSilent},
+		"WRITE on all":      {meta.User{Name: "feeder", Grants: []meta.Grant{{Write: true}}}, StateSilent},
+		"a pipe":            {meta.User{Name: "feeder", Grants: []meta.Grant{{Database: "d", Upload: true}}}, StateSilent},
+		"an administrator":  {meta.User{Name: "feeder", Super: true}, StateSilent},
+		"only READ":         {meta.User{Name: "feeder", Grants: []meta.Grant{{Database: "d", Read: true}}}, StateIdle},
+		"another database":  {meta.User{Name: "feeder", Grants: []meta.Grant{{Database: "hidden", Insert: true}}}, StateIdle},
+		"dropped":           {meta.User{Name: "other"}, StateIdle},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, _ := newPair(t)
+			view := a.config.View()
+			view.Databases[0].MaxSilence = time.Minute
+			a.Stored(feeder, 1)
+			time.Sleep(2 * time.Minute)
+
+			view.Users[0] = c.user
+			if list := a.List(t.Context(), "root"); len(list) != 1 || list[0].State != c.want {
+				t.Errorf("%s: got %+v, want one sender that is %s", name, list, c.want)
+			}
+		})
+	}
+}
+
 func TestLockedOutPipeDiscardsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newPair(t)
