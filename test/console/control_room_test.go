@@ -165,6 +165,10 @@ func testIncreasePerDay(t *testing.T, c *programs.Cluster, p tab) {
 	p.press("SQL: kwh")
 	p.expect(".statement", "INCREASE(")
 
+	// The range lies between two readings.
+	p.followRange(start.Add(40*time.Hour), 2*time.Hour, "table", "meter", "field", "kwh", "hourly", "kwh")
+	expect.Equal(t, p.csvColumn("kwh", "increase"), []string{"10", "10"})
+
 	// The first step begins before the range. It has 2 kWh in each hour, and the next one has 1.
 	p.followRange(start, 20*time.Hour, "table", "meter", "field", "kwh", "rate", "kwh")
 	for _, column := range []string{"mean", "minimum", "maximum"} {

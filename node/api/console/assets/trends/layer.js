@@ -146,6 +146,15 @@ export class Layer {
     return found.map(([table, ...tags]) => ({ table: this.rawName(table), tags: source.tagsOf(tags) }));
   }
 
+  /** Returns series as {table, tags} that have a value before the range and one after it. It tests those of lastBefore. */
+  async seriesAround({ from, to }) {
+    const earlier = await this.lastBefore(from);
+    if (earlier.length === 0) return [];
+    const conditions = where(this.#ends('>=', to), this.named(earlier.map(({ table }) => table)), this.#present());
+    const later = await rows(`SELECT tbname FROM ${this.source.from} ${conditions} PARTITION BY tbname LIMIT 1`, this.signal);
+    return earlier.filter(({ table }) => later.flat().includes(this.ownName(table)));
+  }
+
   /** Returns the last values before a time as {table, tags, time, value}, the newest first. Both arguments are optional. */
   async lastBefore(time, series) {
     const conditions = [time !== undefined && this.#ends('<', time), series ? this.#rowsOf(series) : this.filtered(), this.#present()].flat();

@@ -42,7 +42,7 @@ export async function loadLines(source, request, signal) {
   const holdMs = source.holdsValues && !counter ? request.hold.ms : 0;
   const { layers: all, failure, lacksGrant } = await layersOf(source, request, signal);
   const layers = all.filter((layer) => layer.isBase || !period || layer.windowMs <= period.ms);
-  const found = await findSeries(layers, range, holdMs);
+  const found = await findSeries(layers, range, holdMs, counter);
   const tags = labelTags(source, found.slice(0, maxLines));
   const series = labelled(found.slice(0, maxLines), tags);
   const chart = { range, tags, truncated: found.length > maxLines, statements: [], summaries: [], widths: [], failure };
@@ -71,11 +71,15 @@ export async function loadLines(source, request, signal) {
   return { ...chart, lines: series.filter((s) => s.segments.length > 0) };
 }
 
-/** Returns more than maxLines series, or all. Those with a value in the range precede those that only hold an older one. */
-async function findSeries(layers, range, holdMs) {
+/**
+ * Returns more than maxLines series, or all. Those with a value in the range precede those that only hold an older one,
+ * and the counters that have one step across the whole range.
+ */
+async function findSeries(layers, range, holdMs, counter) {
   const searches = layers.map((layer) => () => layer.seriesIn(range));
   const heldIn = async (layer) => (await layer.lastBefore(range.from)).filter(({ time }) => time + holdMs > range.from);
   if (holdMs > 0) searches.push(...layers.map((layer) => () => heldIn(layer)));
+  if (counter) searches.push(...layers.map((layer) => () => layer.seriesAround(range)));
   const found = new Map();
   for (const search of searches) {
     if (found.size > maxLines) break;
