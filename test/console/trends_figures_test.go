@@ -102,6 +102,7 @@ func testRepeatedHour(t *testing.T, _ *programs.Cluster, p tab) {
 	p.MustElement("[aria-label=To]").MustEval(`() => {
 		this.value = '2025-10-26T07:00';
 		this.dispatchEvent(new Event('change'));
+		document.querySelector('.toolbar select').dispatchEvent(new Event('change')); // redraws the toolbar, as a refresh does
 	}`)
 	hash := func() string { return p.MustEval(`() => location.hash`).Str() }
 	programs.Await(t, "To has changed", func() bool { return strings.Contains(hash(), "T06:00") })

@@ -227,13 +227,20 @@ function rangeToolbar(change, shownRange) {
     },
   }, symbol);
 
-  const input = (label) => html('input', { type: 'datetime-local', step: 1, 'aria-label': label, onchange: debounce(applyInputs, typingDelayMs) });
+  let isEdited = false; // an input has a value that applyInputs has not read yet
+  const applySoon = debounce(applyInputs, typingDelayMs);
+  function onchange() {
+    isEdited = true;
+    applySoon();
+  }
+  const input = (label) => html('input', { type: 'datetime-local', step: 1, 'aria-label': label, onchange });
   const inputs = [input('From'), input('To')];
   const hold = html('select', { 'aria-label': 'Hold time', onchange: () => change({ hold: hold.value }) },
     [...holdTimes.keys()].map((value) => html('option', { value }, value)));
   const problem = html('div', { role: 'status' });
   let times = []; // of the inputs; in the hour that repeats when the clocks go back, their texts are ambiguous
   function applyInputs() {
+    isEdited = false;
     const range = fixedRange(...inputs.map(({ value }, i) => parseLocalTime(value, times[i])));
     if (range) times = [range.from, range.to];
     update(problem, !range && notice('warn', 'Enter a start that is before the end.'));
@@ -247,7 +254,7 @@ function rangeToolbar(change, shownRange) {
     live.ariaPressed = view.live;
     hold.value = view.hold;
     const range = shownRange();
-    if (!range || inputs.includes(document.activeElement)) return; // the user may be typing
+    if (!range || isEdited || inputs.includes(document.activeElement)) return; // the user may be typing
     times = [range.from, range.to];
     inputs[0].value = format.time(range.from).replace(' ', 'T');
     inputs[1].value = format.time(range.to).replace(' ', 'T');
