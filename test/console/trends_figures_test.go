@@ -40,6 +40,14 @@ func testExactValues(t *testing.T, c *programs.Cluster, p tab) {
 	expect.Equal(t, p.csvColumn("early", "minimum"), []string{"42"}, "the value of a sender whose clock is ahead")
 	expect.Equal(t, p.csvColumn("remark", "latest"), []string{"'=1+1"})
 	p.expect(".panel:last-child", "1 text has an apostrophe")
+
+	start := time.Now().Truncate(day).Add(-day)
+	programs.Query(t, c.Client, "CREATE TABLE plant.single (ts TIMESTAMP, v FLOAT)")
+	programs.Query(t, c.Client, fmt.Sprintf("INSERT INTO plant.single VALUES (%d, 77.7)", start.UnixMilli()))
+	p.followRange(start, time.Hour, "table", "single", "field", "v")
+	for _, column := range []string{"mean", "minimum", "maximum", "latest"} {
+		expect.Equal(t, slices.Compact(p.csvColumn("v", column)), []string{"77.7"}, "the "+column+" of a FLOAT")
+	}
 }
 
 func testChartOfQuery(t *testing.T, c *programs.Cluster, p tab) {

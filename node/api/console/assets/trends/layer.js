@@ -227,7 +227,10 @@ export class Layer {
 
     // The held functions know no time after now, but a sender's clock may be ahead.
     const held = (name) => `IFNULL(HELD_${name}(${mean}, ${hold.sql}), ${name}(${mean}))`;
-    return { mean: held('AVG'), ...results, minimum: held('MIN'), maximum: held('MAX') };
+
+    // They return a DOUBLE, in which the FLOAT 77.7 would be printed as 77.69999694824219.
+    const extreme = (name) => (this.source.isFloat(this.columns.mean) ? `CAST(${held(name)} AS FLOAT)` : held(name));
+    return { mean: held('AVG'), ...results, minimum: extreme('MIN'), maximum: extreme('MAX') };
   }
 
   /** Reports whether a statement must name its tables. Otherwise it reads all that pass the filters, even those without the field. */

@@ -169,6 +169,11 @@ class Source {
     return this.#fields.has(column);
   }
 
+  /** Reports whether a column has single precision. */
+  isFloat(column) {
+    return this.#fields.get(column) === 'FLOAT';
+  }
+
   /** Returns the column with a function of another, such as flow__max, if this is a summary that has it, or else that other one. */
   resultOf(column, name) {
     const result = `${column}__${name}`;
