@@ -34,6 +34,7 @@ func TestTrendsDetails(t *testing.T) {
 		{"exact values", testExactValues},
 		{"chart of a query", testChartOfQuery},
 		{"limit dialog", testLimitDialog},
+		{"double clicks", testDoubleClicks},
 		{"repeated hour", testRepeatedHour},
 		{"during an upgrade", testDuringUpgrade},
 		{"senders", testSenders},

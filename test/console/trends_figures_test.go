@@ -101,6 +101,28 @@ func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {
 	p.MustEval(`async () => (await import('./assets/api.js')).logIn('root', 'taosdata', false)`)
 }
 
+// The second click of a double click may come after the answer to the first.
+func testDoubleClicks(t *testing.T, _ *programs.Cluster, p tab) {
+	clickAgain := func() { must(t, p.Mouse.Click(proto.InputMouseButtonLeft, 2)) }
+	p.press("Query")
+	p.MustElement("textarea").MustSelectAllText().MustInput("CREATE TABLE plant.once (ts TIMESTAMP, a INT, b INT)")
+	p.click("Run")
+	p.expect(".result", "affected_rows")
+	clickAgain()
+	expect.Equal(t, strings.Contains(p.text(".result"), "affected_rows"), true, "the result stays")
+
+	// The next chart moves under the pointer.
+	p.followRange(time.Now().Truncate(day), 8*time.Hour, "table", "once", "field", "a", "field", "b")
+	p.expect(".panel:last-child", "no value")
+	p.click("Remove: a")
+	clickAgain()
+	expect.Equal(t, p.text(".panel h2"), "b")
+
+	p.click("Zoom in")
+	clickAgain()
+	expect.Equal(t, p.MustEval(`() => location.hash.match(/T\d\d/g).join()`).Str(), "T03,T05", "the range after two steps of zoom")
+}
+
 // In Berlin, the clocks went back at 01:00 UTC.
 func testRepeatedHour(t *testing.T, _ *programs.Cluster, p tab) {
 	must(t, proto.EmulationSetTimezoneOverride{TimezoneID: "Europe/Berlin"}.Call(p))

@@ -28,7 +28,7 @@ const panels = [
 export function historyPage(root, signal) {
   const charts = panels.map(({ formatValue }) => new Chart(signal, { formatValue, fromZero: true }));
   const grid = html('div.halves', { hidden: true }, panels.map((panel, i) => card(panel.title, note(panel.hint), charts[i].element)));
-  const controls = html('div.controls');
+  const controls = html('div.controls', { 'data-repeatable': true });
   const message = html('div');
   const alarms = html('div.stack.past-alarms');
   const timelines = html('div');

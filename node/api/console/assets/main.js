@@ -6,6 +6,7 @@
 import { alarmsPage } from './alarmpage.js';
 import { watchAlarmCount } from './alarms.js';
 import * as api from './api.js';
+import { ignoreRepeatedClicks } from './clicks.js';
 import { dataPage } from './data.js';
 import { connectThemeButton, html, poll, update } from './dom.js';
 import { keepFocus } from './focus.js';
@@ -204,4 +205,5 @@ addEventListener('hashchange', navigate);
 byId('zone').textContent = format.zoneNote;
 connectThemeButton(byId('theme'));
 keepFocus();
+ignoreRepeatedClicks();
 navigate();

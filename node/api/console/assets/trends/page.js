@@ -261,7 +261,7 @@ function rangeToolbar(change, shownRange) {
     update(problem);
   }
 
-  const element = html('section.card.toolbar', { 'aria-label': 'Time range' },
+  const element = html('section.card.toolbar', { 'aria-label': 'Time range', 'data-repeatable': true },
     html('div.row', null, html('div.group', null, recent), night, live,
       html('div.group.actions', null,
         mover('‹', 'Earlier', -0.5, -0.5), mover('−', 'Zoom out', -0.5, 0.5), mover('+', 'Zoom in', 0.25, -0.25), mover('›', 'Later', 0.5, 0.5))),
