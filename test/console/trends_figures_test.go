@@ -59,6 +59,17 @@ func testChartOfQuery(t *testing.T, c *programs.Cluster, p tab) {
 	p.expect(".u-legend", "9007199254740993")
 	expect.Equal(t, strings.TrimSpace(p.text(".u-series:not(:first-child) .u-label")), "strokes")
 	p.captureSizes("query-chart-exact")
+
+	var lines strings.Builder
+	for i := range 30 {
+		fmt.Fprintf(&lines, "mill load=%d,mode=%q %d\n", 50+i, []string{"auto", "manual"}[i/10%2], time.Now().UnixMilli()-int64(60000*i))
+	}
+	writeLines(t, c, "plant", lines.String())
+	p.run("SELECT _ts, `load`, `mode` FROM plant.mill")
+	p.expect(".result", "30 rows")
+	p.press("Chart")
+	p.expect(".u-legend", "auto load", "manual load")
+	p.captureSizes("query-chart-states")
 }
 
 func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {

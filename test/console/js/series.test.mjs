@@ -23,6 +23,14 @@ test('a column that names a device splits it', () => {
   assert.deepEqual(labels({ site: 'VARCHAR' }, [[1, 5, 'north'], [2, 6, 'south']]), ['north v', 'south v']);
 });
 
+test('a text that takes turns is not drawn across the time of the other', () => {
+  const gaps = (texts) => chart({ mode: 'VARCHAR' }, [...texts].map((text, second) => [second, 5, text])).series
+    .map(({ times, values }) => times.filter((_time, i) => values[i] === null));
+  assert.deepEqual(gaps('aaaabbbaaacbbb'), [[4000], [7000], []]);
+  assert.deepEqual(gaps('abababab'), [[], []], 'devices');
+  assert.deepEqual(gaps('aaaabaaaab'), [[], []], 'a fast and a slow device');
+});
+
 test('a large integer keeps its digits', () => {
   assert.equal(chart({}, [[1, '9007199254740993']]).series[0].texts.get(1000), '9007199254740993');
 });

@@ -6,8 +6,34 @@
 /** @param {unknown} value */
 export const asText = (value) => (typeof value === 'object' ? JSON.stringify(value) : String(value));
 
+const minRunRows = 3; // the rows of devices alternate more quickly
+
+/**
+ * Returns the times at which each group must be interrupted, because a run of another group begins. There are none unless
+ * the groups take turns in long runs, as the values of a state do. Without tbname, nothing else tells a state from a device.
+ *
+ * @param {number[][]} groups the times of each
+ * @returns {number[][]}
+ */
+function interruptions(groups) {
+  const rows = groups.flatMap((times, group) => times.map((time) => ({ time, group }))).sort((a, b) => a.time - b.time);
+  const starts = [...rows.keys()].filter((i) => rows[i].group !== rows[i - 1]?.group);
+  const longRuns = starts.filter((start, i) => (starts[i + 1] ?? rows.length) - start >= minRunRows);
+  const sharesTime = starts.some((i) => rows[i].time === rows[i - 1]?.time);
+
+  const result = groups.map(() => /** @type {number[]} */ ([]));
+  if (sharesTime || 2 * longRuns.length <= starts.length) return result;
+  const lastTimes = new Map(rows.map(({ group, time }) => [group, time]));
+  for (const i of starts.slice(1)) {
+    const { group, time } = rows[i - 1];
+    if (time !== lastTimes.get(group)) result[group].push(rows[i].time);
+  }
+  return result;
+}
+
 /**
  * Returns up to limit series: one for each numeric column and each combination of the columns that name a device.
+ * Its times are in no order, and a null value is a gap.
  * texts has the exact values by time, because a number cannot hold a large integer or a DECIMAL.
  * hasDuplicates means that a series has several rows with one time.
  *
@@ -33,12 +59,14 @@ export function seriesOf(columns, allRows, limit) {
   const [byDevice, byAll] = [candidates.filter((c) => !isState(c)), candidates].map(groupBy);
   const groups = distinctTimes(byDevice) < distinctTimes(byAll) ? byAll : byDevice;
 
-  const all = groups.flatMap(([key, group]) => columns.filter((c) => c.isNumber).map((column) => ({ key, group, column })));
-  const series = all.slice(0, limit).map(({ key, group, column: { name, index } }) => ({
+  const gapsOf = table.length > 0 ? [] : interruptions(groups.map(([, group]) => group.map(timeOf)));
+  const numbers = columns.filter((c) => c.isNumber);
+  const all = groups.flatMap(([key, group], i) => numbers.map((column) => ({ key, group, gaps: gapsOf[i] ?? [], column })));
+  const series = all.slice(0, limit).map(({ key, group, gaps, column: { name, index } }) => ({
     label: `${key} ${name}`,
-    times: group.map(timeOf),
-    values: group.map((row) => (row[index] === null ? null : Number(row[index]))),
+    times: [...group.map(timeOf), ...gaps],
+    values: [...group.map((row) => (row[index] === null ? null : Number(row[index]))), ...gaps.map(() => null)],
     texts: new Map(group.map((row) => [timeOf(row), String(row[index])])),
   }));
-  return { series, total: all.length, hasDuplicates: series.some(({ times, texts }) => texts.size < times.length) };
+  return { series, total: all.length, hasDuplicates: series.some(({ texts }, i) => texts.size < all[i].group.length) };
 }
