@@ -100,6 +100,15 @@ func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {
 		"CREATE ALARM vats_heat_2 ON plant.vats WHEN heat > 80 AND vat IN ('2') FOR 1m UNTIL heat < 75",
 	})
 
+	// A lower limit leaves the old level of clearing on the wrong side.
+	p.press("Alarms")
+	p.press("Change: vats_heat_1")
+	p.MustElement("dialog input").MustSelectAllText().MustInput("72")
+	p.expect("dialog", "Enter at most 72")
+	p.captureSizes("limit-change-refused")
+	expect.Equal(t, p.MustEval(`() => document.querySelector('dialog form').checkValidity()`).Bool(), false, "the form can be saved")
+	p.press("Close")
+
 	// Of the tables that this account may read, the history of the alarms is the first in the alphabet.
 	programs.Query(t, c.Client, "CREATE USER viewer PASS 'a long password'")
 	programs.AwaitCell(t, c.Client, "SELECT COUNT(*) AS n FROM alarm_log.history", "n", "0")

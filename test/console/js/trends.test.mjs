@@ -3,7 +3,7 @@ import test from 'node:test';
 
 import { asResult } from '../../../node/api/console/assets/trends/export.js';
 import { parseLocalTime } from '../../../node/api/console/assets/trends/localtime.js';
-import { clearingProblem, freeName } from '../../../node/api/console/assets/trends/rule.js';
+import { clearingProblem, clearingProblems, freeName } from '../../../node/api/console/assets/trends/rule.js';
 import { bridge, findFalls, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
 import { parseView } from '../../../node/api/console/assets/trends/view.js';
 
@@ -75,6 +75,15 @@ test('an alarm clears on the safe side of its limit', () => {
   const isRefused = (side) => [70, 80, 90, NaN].map((until) => clearingProblem(side, 80, until) !== '');
   assert.deepEqual(isRefused('>'), [false, false, true, false]);
   assert.deepEqual(isRefused('<'), [true, false, false, false]);
+});
+
+test('a changed rule clears on the safe side too', () => {
+  const refused = (numbers) => clearingProblems(Object.entries(numbers).map(([label, value]) => ({ label, value }))).map(Boolean);
+  assert.deepEqual(refused({ 'heat > ': 80, 'FOR ': NaN, 'UNTIL heat < ': 85 }), [false, false, true]);
+  assert.deepEqual(refused({ '`a b` <= ': 2, 'UNTIL `a b` >= ': 1 }), [false, true]);
+  assert.deepEqual(refused({ 'heat > ': 80, 'UNTIL heat < ': 75 }), [false, false]);
+  assert.deepEqual(refused({ 'heat > ': 80, 'UNTIL flow < ': 85 }), [false, false]);
+  assert.deepEqual(refused({ 'heat > ': 80, 'heat < ': 90, 'UNTIL heat < ': 85 }), [false, false, false]);
 });
 
 test('a fixed range is never live', () => {

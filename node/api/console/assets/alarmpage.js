@@ -4,6 +4,7 @@ import { activeAlarms, activeTable, historyDatabase, ruleNotices } from './alarm
 import { execute, query, quoteName, quoteString } from './api.js';
 import { html, poll, refreshing, update } from './dom.js';
 import * as format from './format.js';
+import { clearingProblems } from './trends/rule.js';
 import { parseView, viewHash } from './trends/view.js';
 import { badge, card, note, notice, table } from './widgets.js';
 
@@ -121,7 +122,7 @@ function openChangeDialog(rule, signal, onChange) {
   const statement = html('textarea', { rows: 4, 'aria-label': 'Statement', spellcheck: 'false', autocapitalize: 'off', oninput: showFields },
     rule.sql.replace('CREATE ', 'CREATE OR REPLACE '));
   const outcome = html('div.stack', { role: 'alert' });
-  const form = html('form.stack.limit', { onsubmit: replace, oninput: () => update(outcome) },
+  const form = html('form.stack.limit', { onsubmit: replace, oninput: check },
     html('h2', null, `Change ${rule.alarm}`),
     note('The new rule applies from now on. An active alarm stays active until the new rule clears it.'),
     fields, statement, outcome,
@@ -139,6 +140,14 @@ function openChangeDialog(rule, signal, onChange) {
       const kind = label === 'FOR ' ? { type: 'text', pattern: '\\d+[a-z]', title: 'Such as 30s or 5m' } : { type: 'number', step: 'any' };
       return html('label', null, html('span', null, label), html('input', { ...kind, value, required: true, oninput: showNumbers }));
     }));
+  }
+
+  /** Marks the numbers that contradict each other. That also removes the outcome of the form before its edit. */
+  function check() {
+    const inputs = [...fields.querySelectorAll('input')];
+    const problems = clearingProblems(inputs.map((input) => ({ label: input.previousSibling.textContent, value: input.valueAsNumber })));
+    inputs.forEach((input, i) => input.setCustomValidity(problems[i]));
+    update(outcome, problems.map((problem) => problem !== '' && notice('warn', problem)));
   }
 
   async function replace(event) {

@@ -1,4 +1,4 @@
-// This module has the decisions of the dialog that sets a limit.
+// This module has the decisions of the dialogs that set and change a limit.
 
 export const maxNameLength = 64;
 
@@ -30,4 +30,22 @@ export function clearingProblem(side, limit, until) {
   if (side === '>' && until > limit) return `An alarm above ${limit} clears when the value falls. Enter at most ${limit}.`;
   if (side === '<' && until < limit) return `An alarm below ${limit} clears when the value rises. Enter at least ${limit}.`;
   return '';
+}
+
+/**
+ * Is like clearingProblem, for the numbers of a statement. It judges only a field that has one limit.
+ *
+ * @param {{label: string, value: number}[]} numbers each label is the text before the number, such as "UNTIL level < "
+ * @returns {string[]} a text for each number
+ */
+export function clearingProblems(numbers) {
+  const comparisons = numbers.map(({ label, value }) => {
+    const [, until, field, side] = label.match(/^(UNTIL )?(.+) ([<>])=? $/) ?? [];
+    return { isUntil: Boolean(until), field, side, value };
+  });
+  return comparisons.map((until) => {
+    const limits = comparisons.filter(({ isUntil, field }) => !isUntil && field === until.field);
+    const isPair = until.isUntil && limits.length === 1 && limits[0].side !== until.side;
+    return isPair ? clearingProblem(limits[0].side, limits[0].value, until.value) : '';
+  });
 }
