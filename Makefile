@@ -226,7 +226,7 @@ faults: ## every row of docs/reference/faults.md on real programs (root)
 	$(GOTEST) -count=1 -timeout 30m ./test/faults -rig -parallel 3
 
 console: ## the web console in headless Chromium, in each state of a cluster; screenshots go to bin/screenshots: RUN= (root)
-	$(GOTEST) -count=1 -timeout 20m ./test/console -rig -run '$(RUN)' -screenshots $(CURDIR)/bin/screenshots
+	$(GOTEST) -count=1 -timeout 20m -parallel 4 ./test/console -rig -run '$(RUN)' -screenshots $(CURDIR)/bin/screenshots
 
 screenshot: ## regenerate the pictures of the console in docs/images (root, Chromium)
 	$(MAKE) console RUN='TestHostFailure|TestTrendsOfLastNight'
