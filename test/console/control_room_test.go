@@ -162,6 +162,7 @@ func testIncreasePerDay(t *testing.T, c *programs.Cluster, p tab) {
 	p.expect(".panel", "The counter fell once, at "+start.Add(26*time.Hour).UTC().Format(time.DateTime))
 	p.captureBoth("increase", ".u-over")
 	expect.Equal(t, p.csvColumn("kwh", "increase"), []string{"36", fmt.Sprint(5658 - 1060 + 27 + 200), "240"})
+	expect.Equal(t, strings.Contains(p.text("main"), "the mean of each"), false, "the caption calls the bars means")
 	p.press("SQL: kwh")
 	p.expect(".statement", "INCREASE(")
 

@@ -88,7 +88,7 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
   const statement = html('code');
   const problem = html('div.stack', { role: 'status' });
   const existing = html('div.stack');
-  const outcome = html('div', { role: 'alert' });
+  const outcome = html('div.stack', { role: 'alert' });
   const choices = [...filters].map(([tag, values]) => {
     const box = html('input', { type: 'checkbox', value: tag, checked: tag !== collectorTag });
     return { tag, values, box };

@@ -17,7 +17,7 @@ import { fixedRange, holdTimes, lastNight, parseView, recentRanges, tableKey, vi
 
 const minPauseMs = 2000;
 const maxPauseMs = 60000;
-const displayReturnMinutes = 2; // after the last input
+const displayReturnMinutes = 2; // after the last change of the view
 const resizeDelayMs = 500;
 const typingDelayMs = 600;
 const chartMarginPixels = 120; // the padding of a card, and the vertical axis
@@ -94,7 +94,7 @@ export function trendsPage(root, signal) {
     const isPaused = isDisplay() && !view.live;
     const range = view.range.last ? view.range : lastLiveRange ?? liveRange(view.range);
     update(liveStatus, isPaused && notice('warn', html('b', null, 'Not live. '),
-      `This display returns to the last ${range.last} after ${displayReturnMinutes} minutes without input.`));
+      `This display returns to the last ${range.last} if the view is not changed for ${displayReturnMinutes} minutes.`));
 
     clearTimeout(returnTimer);
     if (isPaused) returnTimer = setTimeout(() => change({ range, live: true }), displayReturnMinutes * 60000);
@@ -172,10 +172,12 @@ export function trendsPage(root, signal) {
   function showCaption() {
     const widths = [...new Set([...panels.values()].flatMap((panel) => panel.widths))].sort((a, b) => a - b);
     const [finest = interval.label, ...coarser] = widths.map((ms) => (ms === interval.ms ? interval.label : format.elapsed(0, ms)));
-    update(caption, note(`Lines show the mean of each ${finest}`, coarser.length > 0 && ` (${coarser.join(' or ')} in summaries)`,
+    const windows = [...panels.values()].some((panel) => panel.hasWindows) && [
+      `Lines show the mean of each ${finest}`, coarser.length > 0 && ` (${coarser.join(' or ')} in summaries)`,
       ', and shading the minimum and the maximum. ',
       `A faint part holds the last value for up to ${view.hold}: it was unchanged, or its sender was down. `,
-      html('span.mouse', null, 'Drag over a chart to zoom.')));
+    ];
+    update(caption, note(windows, html('span.mouse', null, 'Drag over a chart to zoom.')));
   }
 
   root.append(html('div.workbench.trends', null, picker.element, column));

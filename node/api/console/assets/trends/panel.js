@@ -65,6 +65,11 @@ export class Panel {
     return this.#chart?.widths ?? [];
   }
 
+  /** Reports whether the card shows a chart of windows, rather than bars or only a message. */
+  get hasWindows() {
+    return Boolean(this.#chart) && !this.#chart.counter?.period;
+  }
+
   close() {
     this.#lifetime.abort();
   }
