@@ -503,9 +503,11 @@ func TestClusterZoneMakesTimesAmbiguous(t *testing.T) {
 
 func TestLinesOfLineProtocol(t *testing.T) {
 	for file, want := range map[string]string{
-		"m,t=a\rb v=1 1\nm v=2 2\r\n":  "m,t=a\rb v=1 1\n|m v=2 2\r\n",
-		"m v=1 1\rbad\rm v=2 2\r":      "m v=1 1\r|bad\r|m v=2 2\r",
-		"m s=L\"a\\\"\nb\" 1\nm v=2 2": "m s=L\"a\\\"\nb\" 1\n|m v=2 2",
+		"m,t=a\rb v=1 1\nm v=2 2\r\n":                        "m,t=a\rb v=1 1\n|m v=2 2\r\n",
+		"m s=\"a\n\",t=\"\n\n\" 1\nm s=\"b 2\nm s=\"c\" 3\n": "m s=\"a\n\",t=\"\n\n\" 1\n|m s=\"b 2\n|m s=\"c\" 3\n",
+		"m s=\"a\rb\" 1\rm v=2 2\r":                          "m s=\"a\rb\" 1\r|m v=2 2\r",
+		"m v=1 1\rbad\rm v=2 2\r":                            "m v=1 1\r|bad\r|m v=2 2\r",
+		"m s=L\"a\\\"\nb\" 1\nm v=2 2":                       "m s=L\"a\\\"\nb\" 1\n|m v=2 2",
 	} {
 		var got []string
 		r := newReader(strings.NewReader(file), ',', LineProtocol)
@@ -518,9 +520,10 @@ func TestLinesOfLineProtocol(t *testing.T) {
 	}
 
 	// Otherwise each invalid line would cost a copy of the reader's largest window.
-	const invalid = "m s=\"a\",v=n/a 1\n"
-	if _, n, _ := splitLine(nil, invalid+"m v=1 2\n"); n != len(invalid) {
-		t.Errorf("examined %d bytes for a line of %d", n, len(invalid))
+	for _, invalid := range []string{"m s=\"a\",v=n/a 1\n", "m s=\"a 1\n", "m s=\"a\",t=\"b 1\n", "bad\r"} {
+		if _, n, _ := splitLine(nil, strings.Repeat(invalid, 10_000)); n > 2*len(invalid) {
+			t.Errorf("%q: examined %d bytes", invalid, n)
+		}
 	}
 }
 

@@ -31,20 +31,55 @@ func splitLine(_ []Field, data string) (_ []Field, n int, err error) {
 		return nil, n, nil
 	}
 
-	// A string may contain line breaks, and a tag may contain a CR. readPoint reports any other fault.
-	inString := openString.MatchString(line)
-	if !inString && !endsWithCR {
-		return nil, n, nil
+	// A string may contain line breaks, and a tag may contain a CR. The parser copies its input, so it
+	// gets only the lines that may belong to the point.
+	end, inString := n, openString.MatchString(line)
+	if inString {
+		end = endOfStrings(data, n)
+	} else if endsWithCR {
+		end = endOfCRLine(data, n)
 	}
-	_, n, longErr := influx.ParsePoint([]byte(data))
-	if longErr != nil || !inString && data[n-1] != '\n' {
-		return nil, len(data), cmp.Or(longErr, err)
+	if end == n && end < len(data) {
+		return nil, n, nil // readPoint reports the fault
 	}
-	return nil, n, nil
+	if _, length, longErr := influx.ParsePoint([]byte(data[:end])); longErr == nil && (inString || data[length-1] == '\n') {
+		return nil, length, nil
+	}
+	return nil, end, err
 }
 
-// openString matches a line that may end within a string.
-var openString = regexp.MustCompile(`=[Ll]?"(?:[^"\\]|\\.?)*$`)
+var (
+	openString   = regexp.MustCompile(`=[Ll]?"(?:[^"\\]|\\.?)*$`) // matches a line that may end within a string
+	restOfString = regexp.MustCompile(`^(?s:[^"\\]|\\.)*"`)
+)
+
+// endOfStrings returns the end of the first line after data[:end] that does not end within a string.
+// data[:end] ends within one.
+func endOfStrings(data string, end int) int {
+	for {
+		closed := restOfString.FindString(data[end:])
+		if closed == "" {
+			return len(data)
+		}
+		tail, rest := cutLine(data[end+len(closed):])
+		end = len(data) - len(rest)
+		if !strings.HasPrefix(tail, ",") || !openString.MatchString(tail) {
+			return end
+		}
+	}
+}
+
+// endOfCRLine returns the position after the first LF, or end if the file has no LF nearby.
+func endOfCRLine(data string, end int) int {
+	const nearby = minWindowBytes / 2
+	switch i := strings.IndexByte(data[:min(len(data), nearby)], '\n'); {
+	case i >= 0:
+		return i + 1
+	case len(data) < nearby: // the reader may have more
+		return len(data)
+	}
+	return end
+}
 
 // isRemark reports whether line is empty, a comment, or a statement at the start of an export.
 func isRemark(line string) bool {
