@@ -6,6 +6,9 @@ import (
 	"unicode/utf8"
 )
 
+// These functions encode each value of a result. json.Marshal allocates, and takes at least four times as long.
+// Package jsontext can append, but needs a later Go than go.mod requires.
+
 // AppendJSONFloat appends the shortest text that parses back to f. It uses an exponent unless
 // f is 0 or 1e-6 <= |f| < 1e21. NaN and infinities become null.
 func AppendJSONFloat(b []byte, f float64, bits int) []byte {
