@@ -56,6 +56,9 @@ type election struct {
 	requestedAt time.Duration     // when the arbitrator was last asked for its vote
 	waited      time.Duration     // since then, without stalls of the connection; see campaignInStep
 	request     voteRequest       // the last one to an arbitrator
+
+	// early is the last pre-vote request that arrived before this replica was formed, or nil.
+	early *peer.Message
 }
 
 // voteRequest is a copy of a request for an arbitrator's vote.
@@ -89,6 +92,23 @@ func (g *group) campaignAlone() {
 func (m *Machine) campaignIfMnodeLeader(g *group) {
 	if mn := m.groups[id.Mnode]; mn != nil && mn.leading() {
 		g.campaign()
+	}
+}
+
+// keepEarlyPreVote keeps a member's request for a pre-vote until this replica is formed. The hosts read that a
+// group is formed at slightly different times. A candidate that got no response would wait for the failover timeout (R60).
+func (g *group) keepEarlyPreVote(from id.UUID, msg *peer.Message) {
+	sender, known := g.conf.members[msg.From]
+	if known && sender.UUID == from && msg.Kind == peer.KindRaft && msg.Raft.GetType() == raftpb.MsgPreVote {
+		g.election.early = new(*msg)
+	}
+}
+
+// answerEarlyPreVote handles the request that keepEarlyPreVote has kept, as if the network had delayed it.
+func (m *Machine) answerEarlyPreVote(g *group) {
+	if early := g.election.early; early != nil {
+		g.election.early = nil
+		m.receiveRaft(g, g.conf.members[early.From].UUID, early)
 	}
 }
 

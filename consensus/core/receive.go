@@ -76,14 +76,18 @@ func (m *Machine) receive(e Received) {
 // receiveForGroup passes a message to its handler. It drops the message if:
 //
 //   - this host does not have the addressed replica, or the replica has failed;
-//   - the group is not formed, that is, the mnode has not yet confirmed that all members exist;
+//   - the group is not formed, that is, the mnode has not yet confirmed that all members exist (but see keepEarlyPreVote);
 //   - the sender's replica id is bound to another directory.
 //
 // guard makes a panic in the handler stop only this group. touch makes Step collect the group's
 // Raft output before it returns. See also R29, R31 and R40 in docs/internals/quorum.md.
 func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 	g := m.groups[msg.Group]
-	if g == nil || g.fault != nil || !g.formed || msg.To != g.self {
+	if g == nil || g.fault != nil || msg.To != g.self {
+		return
+	}
+	if !g.formed {
+		g.keepEarlyPreVote(from, msg)
 		return
 	}
 
