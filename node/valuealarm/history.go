@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -41,6 +42,27 @@ var declarations = map[string]string{
 		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d), trips BIGINT) "+
 		"TAGS (target VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes, linesBytes),
 	"uptime": fmt.Sprintf("(ts TIMESTAMP, ended TIMESTAMP, checked TIMESTAMP, lateness BIGINT) TAGS (source VARCHAR(%d))", nameBytes),
+}
+
+// CREATE ALARM repeats the creation of the history every historyRetry, and begins no attempt after historyWait.
+const (
+	historyRetry = 200 * time.Millisecond
+	historyWait  = 15 * time.Second
+)
+
+// awaitHistory repeats create while one of its statements continues in the background, as after a failover.
+// It never returns the error of such a statement, whose text would say that CREATE ALARM continues.
+func awaitHistory(ctx context.Context, create func(context.Context) error) error {
+	for began := time.Now(); time.Since(began) < historyWait; {
+		err := create(ctx)
+		if err == nil || !slices.Contains([]uint16{errcode.Conflict, errcode.Creating}, outcome.Coded(err).Code) {
+			return err
+		}
+		if err := loop.Pause(ctx, historyRetry); err != nil {
+			return err
+		}
+	}
+	return meta.Errorf(errcode.Conflict, "the database %s is not ready: see tnode status, and repeat the statement", meta.AlarmDatabase)
 }
 
 // createHistory creates the database and its super tables, unless they exist.

@@ -62,9 +62,8 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 	if err != nil {
 		return nil, err
 	}
-	if err := s.createHistory(ctx); err != nil {
-		// The error may say that its own statement continues in the background. CREATE ALARM does not.
-		return nil, fmt.Errorf("the alarm was not created, because its history is not ready: %w", err)
+	if err := awaitHistory(ctx, s.createHistory); err != nil {
+		return nil, fmt.Errorf("the alarm was not created: %w", err)
 	}
 
 	if view.Level.Has(level.Sixth) {
