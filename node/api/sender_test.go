@@ -245,7 +245,8 @@ func TestTLSMistakesAreListed(t *testing.T) {
 		}
 	}
 	check("https://"+addr, "")
-	check("http://app:guess@"+addr+"/write?db=d", "")
+	check("http://stranger:guess@"+addr+"/write?db=d", "")
+	check("http://app:guess@"+addr+"/write?db=d", ": "+plainHTTPText) // a new collector with two mistakes
 	check("http://app:right@"+addr+"/prometheus/v1/remote_write/d", "d: "+plainHTTPText)
 	table.Stored(senders.Key{Account: "app", Address: "127.0.0.1", Database: "d"}, 1)
 	check("https://"+addr, "d: TLS handshake failed")
