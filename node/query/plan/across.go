@@ -93,6 +93,9 @@ func (p *planner) innerCalls(q *query, aggregates []sql.Expr) (inner *exprList, 
 
 // tableIdentity returns the keys that make each stored table a partition.
 func (s *source) tableIdentity() (keys []sql.Expr) {
+	if s.table == nil { // checkHolding refuses such a source
+		return nil
+	}
 	for i := range s.fields {
 		f := &s.fields[i]
 		if f.Kind == exec.FieldDatabaseName || f.Kind == exec.FieldTableName && s.table.Super {
