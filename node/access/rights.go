@@ -40,6 +40,12 @@ func (c *Controller) Allow(ctx context.Context, s Session, description fmt.Strin
 	return err
 }
 
+// WouldAllow reports whether Allow would return nil. It logs no denial, so the caller must still call Allow.
+func (c *Controller) WouldAllow(ctx context.Context, s Session, description fmt.Stringer, needs ...sql.Permission) bool {
+	err := c.check(ctx, s, description, needs)
+	return err == nil || c.recheckAfterRefresh(ctx, s, description, needs, err) == nil
+}
+
 // recheckAfterRefresh repeats a check that has failed with err, if there is newer metadata.
 func (c *Controller) recheckAfterRefresh(
 	ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission, err error,

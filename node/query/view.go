@@ -44,16 +44,17 @@ func (e *Engine) expandViews(ctx context.Context, s access.Session, parsed sql.S
 
 	bytes, err = q.ExpandViews(database, within, func(name sql.TableName) (string, error) {
 		view, exists := e.viewNamed(s, name)
-		if !exists {
+		// Without the right, the name is later refused like that of a table. An error from here would reveal
+		// that the view exists, and an error of the expansion could reveal its query.
+		need := sql.Permission{Right: sql.RightRead, On: name}
+		if !exists || !e.access.WouldAllow(ctx, s, parsed, need) {
 			return "", nil
 		}
 		if hidden, err := e.hasTable(ctx, name); hidden || err != nil {
 			return "", err
 		}
-		// This check precedes that of the whole statement, because an error of the expansion could reveal the view's query.
-		need := sql.Permission{Right: sql.RightRead, On: name}
 		needs = append(needs, need)
-		return string(view.Query), e.router.RetryOnReroute(ctx, func() error { return e.access.Allow(ctx, s, parsed, need) })
+		return string(view.Query), nil
 	})
 	return needs, bytes, err
 }
@@ -252,7 +253,7 @@ func (e *Engine) withViewHint(err error, s access.Session, parsed sql.Statement)
 	}
 	var names []sql.TableName
 	switch q := parsed.(type) {
-	case *sql.Select, *sql.Explain, *sql.CreateView:
+	case *sql.Select, *sql.Explain, *sql.Describe, *sql.CreateView:
 	case *sql.InsertSelect:
 		names = append(names, q.Table)
 	case sql.Change:

@@ -94,6 +94,11 @@ func TestViewColumnsAndLength(t *testing.T) {
 		t.Errorf("a feature's query of a view: got %v", err)
 	}
 
+	h.Exec("CREATE TABLE d.gone (ts TIMESTAMP, n INT)", "CREATE VIEW d.broken AS SELECT * FROM gone", "DROP TABLE d.gone")
+	if _, err := answer(t.Context(), h.engine, root, "DESCRIBE broken"); err == nil || strings.Contains(err.Error(), "only SELECT") {
+		t.Errorf("DESCRIBE of a view whose table is gone: got %v", err)
+	}
+
 	padded := func(bytes int) string { return "SELECT" + strings.Repeat(" ", bytes-len("SELECT1")) + "1" }
 	check(t, h.engine, root, "CREATE VIEW long AS "+padded(sql.MaxViewBytes+1), "0x0219 at most 8192")
 	check(t, h.engine, root, "CREATE VIEW long AS "+padded(sql.MaxViewBytes), "0")
