@@ -50,7 +50,7 @@ func (a Alarm) SQL() string {
 	return string(a.Text) + " SINCE '" + a.Created.UTC().Format(time.RFC3339Nano) + "'"
 }
 
-// Statement parses a.Text.
+// Statement parses a.Text. CREATE ALARM accepts the result, even if a.Text is of an earlier release.
 func (a Alarm) Statement() (*sql.CreateAlarm, error) {
 	parsed, err := sql.Parse(string(a.Text))
 	if err != nil {
@@ -60,5 +60,6 @@ func (a Alarm) Statement() (*sql.CreateAlarm, error) {
 	if !ok {
 		return nil, Errorf(errcode.Invalid, "Invalid parameters: the text of alarm %s is no CREATE ALARM", a.Name)
 	}
+	q.MakeArithmeticExplicit()
 	return q, nil
 }

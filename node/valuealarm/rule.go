@@ -57,6 +57,11 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 	if err != nil {
 		return nil, err
 	}
+	return r.compileStatement(a, q)
+}
+
+// compileStatement is like compile, with q in place of the text of a.
+func (r *reader) compileStatement(a meta.Alarm, q *sql.CreateAlarm) (_ *rule, err error) {
 	u := &rule{alarm: a, reader: r, condition: q.When, timed: -1}
 	u.timing = timing{delay: q.For, silent: q.When == nil, appliesFrom: instantOf(a.Created)}
 	if a.Replaced {

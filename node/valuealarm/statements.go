@@ -136,7 +136,7 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 
 	ended = route.NewPart(varchar("ignored_series", textBytes), timeColumn("last_row"))
 	err = s.withReader(ctx, t, func(r *reader) error {
-		u, err := r.compile(a)
+		u, err := r.compileStatement(a, written) // compile would accept a date without quotes
 		if err != nil {
 			return err
 		}
