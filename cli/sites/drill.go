@@ -152,9 +152,20 @@ func (t siteHandover) restore(ctx context.Context, site string) error {
 
 // removeDatabase permanently deletes the drill's database, if it exists.
 func (t *Tool) removeDatabase(ctx context.Context, suffix string) error {
-	statement := "DROP DATABASE drill_" + suffix + " PURGE"
-	if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
-		return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
+	remove := func(statement string) error {
+		if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
+			return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
+		}
+		return nil
 	}
-	return nil
+	err := remove("DROP DATABASE drill_" + suffix + " PURGE")
+	if !hasCode(err, int(errcode.Syntax)) {
+		return err
+	}
+
+	// A host of the previous release needs two statements.
+	if err := remove("DROP DATABASE drill_" + suffix); err != nil {
+		return err
+	}
+	return remove("PURGE DATABASE drill_" + suffix)
 }

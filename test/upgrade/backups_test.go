@@ -75,3 +75,14 @@ func mixSeals(t *testing.T, before, now string) {
 		}
 	}
 }
+
+// drillPreviousRelease runs the new tnode drill on a pair of the previous release.
+func drillPreviousRelease(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	c.runTnode(now, "drill", "--max-stall", "30s")
+	for _, statement := range []string{"SHOW DATABASES", "SHOW DROPPED DATABASES"} {
+		if list := fmt.Sprint(c.must(statement).Data); strings.Contains(list, "drill_") {
+			t.Errorf("%s: %s", statement, list)
+		}
+	}
+}

@@ -44,6 +44,7 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
 	t.Run("alarms on values", func(t *testing.T) { upgradeAlarms(t, before, now) })
 	t.Run("dates without quotes", func(t *testing.T) { upgradeUnquotedDates(t, before, now) })
+	t.Run("drill", func(t *testing.T) { drillPreviousRelease(t, before, now) })
 	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
 	t.Run("tools", func(t *testing.T) { mixTools(t, before, now) })
 	t.Run("seals", func(t *testing.T) { mixSeals(t, before, now) })
