@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -52,20 +51,6 @@ type csvCodec struct {
 	knownTimes map[string]parsedTime // one that is sorted by device has the same ones for each device
 	deviceKey  []byte
 	values     []sql.Value // of the current row, for each of stored
-}
-
-// maxKnownTimes bounds csvCodec.knownTimes. A full map is kept, because each device begins with those times.
-const maxKnownTimes = 1 << 16
-
-// parsedTime is a text and the result of timeReader.read.
-type parsedTime struct {
-	text string
-	timestamp
-	err  error
-	date dateForm // if the survey needs it as evidence
-
-	period   period // likewise
-	isPeriod bool
 }
 
 // splitBindings must follow any change to c.bindings or to the reading.
@@ -174,7 +159,7 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	}
 
 	last := &c.lastTime
-	if text != last.text {
+	if text != last.text && !last.moveWithinHour(text, c.times) {
 		*last = c.parseTime(text)
 	}
 	r.repeated = last.err != nil && errors.Is(last.err, errRepeated)
@@ -195,31 +180,6 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	}
 	r.setTime(last.timestamp)
 	return nil
-}
-
-// parseTime reads the text of a row's time, or finds it in c.knownTimes.
-func (c *csvCodec) parseTime(text string) parsedTime {
-	p, isKnown := c.knownTimes[text]
-	if isKnown {
-		return p
-	}
-
-	p.text = text
-	p.timestamp, p.err = c.times.read(text)
-	if c.surveying && (p.written || p.err != nil && !errors.Is(p.err, errSkipped)) {
-		p.date = formOf(text)
-	}
-	if c.surveying && c.TimeFormat == "" {
-		p.period, p.isPeriod = periodOf(text)
-	}
-
-	// A lookup costs as much as parsing ISO 8601 without a zone's rules.
-	isSlow := p.written || p.local && c.times.zone != time.UTC || c.times.hasPattern()
-	if isSlow && p.err == nil && len(c.knownTimes) < maxKnownTimes && len(text) < 64 {
-		p.text = strings.Clone(text)
-		c.knownTimes[p.text] = p
-	}
-	return p
 }
 
 // finishRow converts the fields of r, which has its time. It sets r.fault, or returns an error that stops the import.
