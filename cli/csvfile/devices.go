@@ -28,6 +28,9 @@ type device struct {
 	target string // the part of an INSERT before the column list
 	clause string // target, and the list of all columns
 	notes  notes
+
+	key  string  // in csvCodec.devices
+	next *device // of the row that has followed its last row
 }
 
 // maxDeviceBytes bounds the memory of csvCodec.devices.
@@ -44,10 +47,25 @@ func (c *csvCodec) deviceOf(fields []Field) (*device, error) {
 		key = append(binary.AppendUvarint(key, uint64(2*len(f.Text)+count(f.quoted))), f.Text...)
 	}
 	c.deviceKey = key
-	if d := c.devices[string(key)]; d != nil {
-		return d, nil
-	}
 
+	// Most files repeat their devices in one order, and a lookup among many of them misses the CPU's caches.
+	previous := c.lastDevice
+	d := previous.next
+	if d == nil || d.key != string(key) {
+		d = c.devices[string(key)]
+	}
+	if d == nil {
+		var err error
+		if d, err = c.addDevice(string(key), fields); err != nil {
+			return nil, err
+		}
+	}
+	previous.next, c.lastDevice = d, d
+	return d, nil
+}
+
+// addDevice adds the device of a row to c.devices.
+func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 	d, err := c.readDevice(fields, false)
 	// If tbname selects the table, the spaces of a tag make no second device, so --raw-text may keep them.
 	keepsTags := c.given.RawText && !c.derivesName
@@ -71,7 +89,7 @@ func (c *csvCodec) deviceOf(fields []Field) (*device, error) {
 		clear(c.devices)
 		c.deviceBytes = 0
 	}
-	c.devices[string(key)] = d
+	d.key, c.devices[key] = key, d
 	return d, nil
 }
 

@@ -39,6 +39,7 @@ type csvCodec struct {
 	allColumns  string    // the column list of a row that omits none
 	devices     map[string]*device
 	deviceBytes int
+	lastDevice  *device // of the previous row; never nil
 
 	// decideReading sets these fields.
 	surveying bool // convert collects evidence and sequences
@@ -56,7 +57,7 @@ type csvCodec struct {
 // splitBindings must follow any change to c.bindings or to the reading.
 func (c *csvCodec) splitBindings() {
 	c.identifying, c.stored = nil, nil
-	c.devices, c.deviceBytes = map[string]*device{}, 0
+	c.devices, c.deviceBytes, c.lastDevice = map[string]*device{}, 0, new(device)
 	c.derivesName = c.schema.super
 	names := []string{quoteName(c.schema.columns[c.schema.key].Name)}
 	for _, b := range c.bindings {
