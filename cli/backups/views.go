@@ -21,7 +21,8 @@ func (r *restoreState) createViews(ctx context.Context) (missing error) {
 			parsed, err := sql.Parse(text)
 			q, ok := parsed.(*sql.CreateView)
 			if !ok {
-				missing = errors.Join(missing, fmt.Errorf("a view was not restored: %w: %s", cmp.Or(err, errors.New("no CREATE VIEW")), text))
+				cause := cmp.Or(err, errors.New("no CREATE VIEW"))
+				missing = errors.Join(missing, fmt.Errorf("a view was not restored: %w: %s", cause, text))
 				continue
 			}
 			q.View.Database, q.OrReplace = cmp.Or(r.selection.As, vgroup.Shard.Database), false

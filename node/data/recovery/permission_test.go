@@ -95,7 +95,7 @@ func TestFenceNeedsEveryArbitrator(t *testing.T) {
 		"one is lost, one agrees":        {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
 		"one does not answer":            {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
 		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
-		"one predates the request":       {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
+		"one ignores the request":        {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "check its log"},
 		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: 99})}, true, nil, "99"},
 		"the spare is down":              {list: []arbitrator{newArbitrator(t, w2, yes), spare(gone)}},
 		"only the spare answers":         {[]arbitrator{gone, spare(newArbitrator(t, w2, yes))}, false, ErrNoArbitrator, ""},
