@@ -169,7 +169,7 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 			return c.Name != plain && signWord.ReplaceAllString(c.Name, "$4") == plain
 		})
 	}
-	if !sharesPlain && !(sign.MatchString(text) && hasSignedColumn()) {
+	if !sharesPlain && (!sign.MatchString(text) || !hasSignedColumn()) {
 		b.takeFolded(field, freeName(plain, b.taken))
 	}
 	if _, done := b.bound[field]; done {

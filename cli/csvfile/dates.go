@@ -52,7 +52,8 @@ func scanDate(s string) (d writtenDate, ok bool) {
 		parts[i] = leadingDigits(s, 4)
 		s = s[len(parts[i]):]
 		if parts[i] == "" {
-			if s, ok = d.scanMonthName(s); !ok || named >= 0 || i == 2 {
+			s, ok = d.scanMonthName(s)
+			if !ok || named >= 0 || i == 2 {
 				return d, false
 			}
 			parts[i], named = d.month, i

@@ -77,9 +77,10 @@ type row struct {
 	group   int32  // in its batch
 
 	notes
-	hasTime     bool
-	repeated    bool // the zone repeats its time; see clock.go
-	omittedNull bool // values lacks a column that is NULL in the record
+	hasTime       bool
+	repeated      bool // the zone repeats its time; see clock.go
+	disprovesZone bool // it has a value at a time that the zone skips
+	omittedNull   bool // values lacks a column that is NULL in the record
 }
 
 // notes holds what the summary should mention about some fields.
@@ -260,7 +261,8 @@ func (m *importer) recount(ctx context.Context) error {
 		for err == nil && next < r.line {
 			next, err = parseRejectedLine(rejects)
 		}
-		if rejected = next == r.line; rejected {
+		rejected = next == r.line
+		if rejected {
 			next = 0
 		}
 		return rejected, err

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -199,6 +200,7 @@ func FuzzInfer(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Mutations = 300
 	f.Add("a,b", "1,x", "2.5,NULL")
+	f.Add("a", "1\n2026-03-01 08:00-08:15,2", "5 bar\n14 Mar 2026 8:00 PM,3")
 	f.Add("TS,ts", "true,2026-03-01", `"",07`)
 	f.Fuzz(func(t *testing.T, names, first, second string) {
 		file := fmt.Sprintf("ts,%s\n2026-03-01,%s\n2026-03-02,%s", names, first, second)
@@ -427,7 +429,7 @@ func TestClockChangesOfOtherZones(t *testing.T) {
 
 func TestClockAdviceNamesTheOffsetsOfTheZone(t *testing.T) {
 	chicago, _ := ParseZone("America/Chicago")
-	rows := convertLocal(t, chicago, []string{"2026-03-08 02:30,a,1", "2026-11-01 01:30,a,1"})
+	rows := convertLocal(t, chicago, []string{"2026-03-08 02:30,a,", "2026-11-01 01:30,a,1"})
 	for i, want := range []string{"such as --timezone -06:00", "--timezone -05:00 for the first time, or --timezone -06:00 for"} {
 		if !strings.Contains(fmt.Sprint(rows[i].fault), want) {
 			t.Errorf("got %v, want %s", rows[i].fault, want)
@@ -537,6 +539,37 @@ func TestLineProtocolWithoutMarkNeedsEncoding(t *testing.T) {
 		}
 		if !strings.Contains(fmt.Sprint(err), "--encoding") {
 			t.Errorf("after %q: got %v", first, err)
+		}
+	}
+}
+
+// A value in the skipped hour shows that the zone is wrong for all lines of the summer.
+func TestSkippedHourRefusesTheFile(t *testing.T) {
+	berlin, _ := ParseZone("Europe/Berlin")
+	const refusal = "line 3: ts: the time zone skips this time: if the source ignores daylight saving time"
+	for _, c := range []struct {
+		skipped string
+		options Options
+		refused bool
+	}{
+		{"a,2", Options{Tags: []string{"pump"}}, true},
+		{"a,", Options{Tags: []string{"pump"}}, false}, // as meter portals fill that hour
+		{"a,2", Options{Tags: []string{"pump"}, ColumnsAs: "signal"}, true},
+		{"a,", Options{Tags: []string{"pump"}, ColumnsAs: "signal"}, false},
+	} {
+		c.options.Zone = berlin
+		file := "ts,pump,v\n2026-03-29 01:30,a,1\n2026-03-29 02:30," + c.skipped + "\n2026-03-29 03:30,a,3\n"
+		out, err := dryCreate(t, []byte(file), c.options)
+		if refused := !errors.Is(err, ErrRejected); refused != c.refused || !strings.Contains(out, refusal) {
+			t.Errorf("%+v: got %s", c, out)
+		}
+	}
+}
+
+func TestWorkbookIsNamed(t *testing.T) {
+	for _, file := range []string{"PK\x03\x04\x14\x00\xff", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1"} {
+		if out, err := dryCreate(t, []byte(file), Options{}); !strings.Contains(fmt.Sprint(out, err), "save the sheet as CSV") {
+			t.Errorf("%q: got %s and %v", file, out, err)
 		}
 	}
 }

@@ -25,7 +25,12 @@ import (
 // Stdin is the path that stands for standard input.
 const Stdin = "-"
 
-const gzipMagic = "\x1f\x8b"
+// These bytes begin files that are not text.
+const (
+	gzipMagic = "\x1f\x8b"
+	zipMagic  = "PK\x03\x04" // also of .xlsx and .ods
+	xlsMagic  = "\xd0\xcf\x11\xe0"
+)
 
 // input is the file of an import. It can be read many times, so standard input is first copied to a
 // temporary file.
@@ -159,11 +164,14 @@ func (in *input) measure(ctx context.Context) (err error) {
 	if in.opened, err = in.file.Stat(); err != nil {
 		return err
 	}
-	start := make([]byte, len(gzipMagic))
+	start := make([]byte, len(zipMagic))
 	if _, err := in.file.ReadAt(start, 0); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	in.compressed = string(start) == gzipMagic
+	if string(start) == zipMagic || string(start) == xlsMagic {
+		return errors.New("the file is a workbook or a ZIP archive: save the sheet as CSV UTF-8, or unpack the archive")
+	}
+	in.compressed = strings.HasPrefix(string(start), gzipMagic)
 	sum := crc32.NewIEEE()
 	last := lastByte('\n')
 	content, err := in.open(ctx)

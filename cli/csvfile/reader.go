@@ -228,7 +228,8 @@ func (r *reader) skipLine(fault error) (record, error) {
 	for !ended && r.err == nil { // discard the rest of a long line
 		chunk := r.buffer[:r.read(0, len(r.buffer))]
 		n := bytes.IndexAny(chunk, "\r\n")
-		if ended = n >= 0; ended {
+		ended = n >= 0
+		if ended {
 			r.window = string(chunk[n+textfile.LineEnd(chunk[n:]):])
 		}
 		r.offset += int64(len(chunk) - len(r.window))

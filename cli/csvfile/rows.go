@@ -104,6 +104,7 @@ func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
 	}
 	if r.fault == nil {
 		r.fault = c.readTime(&r, fields)
+		r.disprovesZone = r.fault != nil && errors.Is(r.fault, errSkipped) && c.hasValue(fields)
 	}
 	if r.fault != nil {
 		if c.startsPart(rec) {
@@ -122,6 +123,15 @@ func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
 		return rows, c.finishRow(&rows[len(rows)-1], fields)
 	}
 	return c.convertSignals(r, fields, rows)
+}
+
+// hasValue reports whether a line has a value besides its time and tags.
+func (c *csvCodec) hasValue(fields []Field) bool {
+	isValue := func(i int) bool { return !c.cells.isNull(&fields[i], sql.TypeDouble) }
+	if c.ColumnsAs != "" {
+		return slices.ContainsFunc(c.header.signals, isValue)
+	}
+	return slices.ContainsFunc(c.stored, func(b binding) bool { return isValue(b.field) })
 }
 
 // convertSignals appends a row for each value of a line, as --columns-as asks.
@@ -194,7 +204,8 @@ func (c *csvCodec) finishRow(r *row, fields []Field) error {
 	if err != nil && errors.Is(err, errTwin) {
 		return fmt.Errorf("line %d: %w", r.line, err)
 	}
-	if r.fault = err; err == nil {
+	r.fault = err
+	if err == nil {
 		r.fault = c.readValues(r, d, fields)
 	}
 	if r.fault != nil {

@@ -27,6 +27,7 @@ type summary struct {
 	rejected    int64
 	firstFault  error
 	swapped     error // the first errSwapped
+	wrongZone   error // the fault of the first row that disproves the zone
 	orderProven bool  // a day is above 12
 	shiftedLine int64 // the first with a time that the cluster's zone would make another moment than UTC
 	unsure      bool  // as in children
@@ -52,6 +53,9 @@ func (s *summary) reject(r *row) {
 	}
 	if s.swapped == nil && errors.Is(r.fault, errSwapped) {
 		s.swapped = r.describeFault()
+	}
+	if s.wrongZone == nil && r.disprovesZone {
+		s.wrongZone = r.describeFault()
 	}
 }
 

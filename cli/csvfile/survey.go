@@ -105,6 +105,8 @@ func (m *importer) checkSurvey() error {
 	switch s := &m.summary; {
 	case s.swapped != nil && !s.orderProven: // the first twelve days of each month would be stored at wrong times
 		return m.refuse(s.swapped)
+	case s.wrongZone != nil: // the other lines of the summer would be stored an hour early
+		return m.refuse(fmt.Errorf("%w; otherwise correct or remove the line", s.wrongZone))
 	case s.lines == 0 && s.firstFault != nil:
 		return fmt.Errorf("cannot import any line of %s: %w", m.in.name, s.firstFault)
 	case s.shiftedLine > 0:

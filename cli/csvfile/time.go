@@ -308,6 +308,9 @@ func (t timeReader) swappedFormat(s string) string {
 	return t.format
 }
 
+// word matches what may be the name of a month or a zone, such as Mrz or CEST.
+var word = regexp.MustCompile(`\pL{3}`)
+
 // explain returns the error for an s that does not have the format of t.
 func (t timeReader) explain(s string) error {
 	if format := t.swappedFormat(s); format != "" {
@@ -324,6 +327,9 @@ func (t timeReader) explain(s string) error {
 		return fmt.Errorf("%.40q is not a time", s)
 	case t.hasPattern():
 		return fmt.Errorf("%.40q is not a time of the format '%s'", s, t.format)
+	case word.MatchString(s):
+		return fmt.Errorf("%.40q is not a time such as 2026-03-01 08:00:00: a month must be a number or English, "+
+			"and a zone an offset; describe other forms with --time-format", s)
 	}
 	return fmt.Errorf("%.40q is not a time such as 2026-03-01 08:00:00: describe other forms with --time-format", s)
 }

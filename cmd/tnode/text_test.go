@@ -86,9 +86,9 @@ func testFailedReport(t *testing.T, host string, c *client.Client) {
 	path := "/rest/csv?q=" + url.QueryEscape(query)
 
 	// The response is larger than the buffers of the connection, so the query runs until it is killed.
-	r, _ := http.NewRequestWithContext(t.Context(), "GET", "http://root:taosdata@"+host+path, nil)
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://root:taosdata@"+host+path, nil)
 	response, err := http.DefaultClient.Do(r)
-	if err != nil || response.StatusCode != 200 {
+	if err != nil || response.StatusCode != http.StatusOK {
 		t.Fatalf("got %+v and %v", response, err)
 	}
 	defer response.Body.Close()

@@ -34,6 +34,10 @@ var notFuzzed = map[string]string{
 	"vnode/catalog.WalkObjects":                         "it needs a store, so the fuzz tests of vnode cover it",
 	"node/query/exec.pageScan.tableSet":                 "a hash that it has computed itself",
 	"node/query/expr.binBounds":                         "it needs tables, so FuzzQuery in node/query covers it",
+	"cli/csvfile.csvCodec.parseTime":                    throughCodec,
+	"cli/csvfile.periodOf":                              throughCodec,
+	"cli/csvfile.cellReader.kindOf":                     throughCodec,
+	"cli/csvfile.Job.fetchZone":                         "an offset that the cluster has formatted",
 	"node/api/influxql.parse":                           "FuzzInfluxQL in node/query covers it, with tables",
 	"node/api/influxql.valueAt":                         "a number that it has formatted itself",
 	"node/query/plan.otherReading":                      "a number that it has formatted itself",
@@ -86,6 +90,7 @@ var notFuzzed = map[string]string{
 
 const (
 	functionTable = "FuzzExpression calls it through the table of functions"
+	throughCodec  = "FuzzInfer calls it through the interface codec"
 	random        = "random bytes"
 	fromSystem    = "numbers from the operating system"
 	plainJSON     = "encoding/json decodes a response to its own request into plain fields"
