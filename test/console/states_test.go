@@ -189,6 +189,10 @@ func TestTwoSites(t *testing.T) {
 	p.press("Overview")
 	p.expect("main", "moved to the primary site")
 	p.press("Operations")
+	p.press("Switch over… to site a") // the site that dies below is the primary one
+	p.press("Switch over")
+	p.expect("dialog", "Site a is now primary")
+	p.press("Close")
 	p.press("Can I reboot? dnode 1")
 	p.expect("dialog", "Yes, dnode 1 may be switched off")
 	c.Hosts[0].StopWith(syscall.SIGKILL)
@@ -205,7 +209,7 @@ func TestTwoSites(t *testing.T) {
 		p.captureSizes("reboot-site-down")
 		p.press("Close")
 	}
-	p.press("Switch over… to site a")
+	p.press("Switch over… to site b")
 	p.expect("dialog", "Failed: all hosts of both sites are ready")
 	p.expect("dialog button:disabled", "Switch over")
 	p.press("Close")
