@@ -69,7 +69,7 @@ func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 	d, err := c.readDevice(fields, false)
 	// If tbname selects the table, the spaces of a tag make no second device, so --raw-text may keep them.
 	keepsTags := c.given.RawText && !c.derivesName
-	hasPadding := func(b binding) bool { return fields[b.field].isPadded() && !(b.isTag && keepsTags) }
+	hasPadding := func(b binding) bool { return fields[b.field].isPadded() && (!b.isTag || !keepsTags) }
 	if slices.ContainsFunc(c.identifying, hasPadding) {
 		// Spaces belong to the tags only if the table has such a series.
 		if err != nil || !c.children.has(d) {
