@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/influxdb"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
@@ -435,7 +436,9 @@ func TestMigrateFromInfluxDB(t *testing.T) {
 	m.fill()
 	m.expect(m.begin(0, "--dry-run"), 0, fmt.Sprintf("Boiler.: %d values", valuesPerPoint**migratePoints), `Its boolean values go to "v_boolean"`)
 	m.expectRows("SELECT name FROM information_schema.ins_databases WHERE name LIKE 'plant%'")
-	m.expect(m.begin(0, "--from-password-file", os.DevNull), 1, "401 Unauthorized")
+	wrongPassword := filepath.Join(t.TempDir(), "password")
+	vtest.Must(t, os.WriteFile(wrongPassword, []byte("wrong\n"), 0o600))
+	m.expect(m.begin(0, "--from-password-file", wrongPassword), 1, "401 Unauthorized")
 	m.expect(m.begin(0, "--from", "influxdb://admin:"+influxPassword+"@old/plant"), 2, "--from-password")
 	programs.Query(t, m.Client, "CREATE DATABASE coarse REPLICA 2 PRECISION 'ms' KEEP 30")
 	m.expect(m.begin(0, "--database", "coarse"), 1, "PRECISION 'ms'", "points of 1906-08-16: run ALTER DATABASE coarse KEEP 365000d")
