@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -136,6 +137,7 @@ func TestRecord(t *testing.T) {
 	record(t, f, level4Commands(t))
 	record(t, f, level5Commands(t))
 	record(t, f, level6Commands(t))
+	record(t, f, level7Commands(t))
 }
 
 // level4Commands returns the log of a rebuilt pair, in which the commands and fields of feature level 4 take effect.
@@ -206,6 +208,55 @@ func level6Commands(t *testing.T) []command.Envelope {
 		alarm.Text = meta.SQL("CREATE ALARM full ON plant.tanks WHEN " + condition)
 		alarm.Stored = alarm.Stored.Add(time.Hour)
 		mustCommit(t, w, command.CreateAlarm{Alarm: alarm, OrReplace: true})
+	}
+	return w.commands
+}
+
+// level7Commands returns the log of a cluster that does the same before and after it rises to feature level 7, which
+// changes the effect of these commands. The new commands of that level are in commandtest.All.
+func level7Commands(t *testing.T) []command.Envelope {
+	w := newChaos(t, 0)
+	bootstrap := w.commands[0].Command.(command.BootstrapCluster)
+	bootstrap.Level = level.Sixth
+	w.commands[0].Command = bootstrap
+	w.v.Level = level.Sixth
+
+	options := meta.DefaultOptions()
+	options.Vgroups = 1
+	create := func(name string) {
+		mustCommit(t, w, command.CreateDatabase{Name: name, Options: options, Hosts: [][]id.Host{{1}}})
+	}
+	for i, name := range []string{"before", "after"} {
+		if name == "after" {
+			mustCommit(t, w, command.SetLevel{Level: level.Seventh})
+		}
+
+		create(name)
+		sink := command.PipeChange{Databases: []string{name + "_later"}, Hosts: []string{name + ":6041"}, User: "u", Password: "p"}
+		mustCommit(t, w, command.CreatePipe{Name: name, Change: sink})
+		create(name + "_later")
+		mustCommit(t, w, command.AlterPipe{Name: name, Change: command.PipeChange{Databases: []string{name}}})
+
+		grant := meta.Grant{Database: name, Read: true}
+		hash := w.v.Users[0].Hash
+		mustCommit(t, w, command.CreateUser{Name: name, Hash: hash})
+		mustCommit(t, w, command.GrantRights{User: name, Grant: grant})
+		mustCommit(t, w, command.RevokeRights{User: name, Grant: grant})
+		mustCommit(t, w, command.AlterUser{Name: name, Hash: hash, Account: command.Account{Enable: new(false)}})
+		mustCommit(t, w, command.DropUser{Name: name})
+		mustCommit(t, w, command.CreateUser{Name: name, Hash: hash})
+
+		mustCommit(t, w, command.ChangeSecret{Secret: peer.Secret{9, byte(i)}})
+		mustCommit(t, w, command.SetSetting{Name: conf.Invitation, Value: name})
+		mustCommit(t, w, command.EndSecret{Number: w.v.Cluster.SecretNumber})
+
+		for n := range 10 { // more than the trash holds; the refusals are recorded too
+			scratch := fmt.Sprint(name, n)
+			create(scratch)
+			g := w.v.Groups[len(w.v.Groups)-1]
+			mustCommit(t, w, command.FormGroup{Group: g.ID, Epoch: g.Epoch}) // or the database would skip the trash
+			w.commit(command.DropDatabase{Name: scratch, Grace: meta.Grace{Dropped: t0.UnixMilli(), Until: t0.Add(24 * time.Hour).UnixMilli()}})
+		}
 	}
 	return w.commands
 }

@@ -107,6 +107,10 @@ func readRecording(t *testing.T, archive string) {
 		return
 	}
 	checkLevel6State(t, dir)
+	if release == "0.6.0" || release == "0.7.0" {
+		return
+	}
+	checkLevel7State(t, dir)
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
@@ -189,6 +193,7 @@ func TestRecordCluster(t *testing.T) {
 	recordLevel4State(t, ship, dir)
 	depot := recordLevel5State(t, dir)
 	cellar := recordLevel6State(t, dir)
+	dairy := recordLevel7State(t, dir)
 	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
@@ -196,7 +201,7 @@ func TestRecordCluster(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot, level6Data: cellar}
+	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot, level6Data: cellar, level7Data: dairy}
 	for _, p := range machines {
 		p.StopWith(syscall.SIGKILL)
 	}
