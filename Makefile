@@ -72,7 +72,7 @@ test-long: ## the unit tests that "make test" shortens or skips, whole: long loo
 # The simulators only compute, so they do not run beside hosts.
 e2e: ## the other tests that need no root, most of them with real processes
 	$(PRECOMPILE) ./test/...
-	$(GOTEST) -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/test/(lint|sim)(/|$$)')
+	$(GOTEST) -timeout 30m -p 3 -parallel 8 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/test/(lint|sim)(/|$$)')
 	$(GOTEST) -timeout 30m ./test/sim/...
 
 # Each busy loop also ends by itself once this shell is gone, even after kill -9.
@@ -101,7 +101,7 @@ install-telegraf:
 # Nothing runs beside a test that depends on time. Only lint and sim share the cores, because both only compute.
 check: build ## what CI runs; prints the time of each target
 	$(MAKE) timed-test EXCEPT_SHORTENED=1
-	$(MAKE) -j2 timed-lint timed-sim
+	$(MAKE) -j2 timed-lint timed-sim-short
 	$(MAKE) -j1 $(addprefix timed-,test-long e2e race-core demo upgrade chaos console doctors life)
 
 # A variable such as RUN=, or a flag such as -short in GOFLAGS, would narrow a stage, which would then be recorded as passed.
@@ -119,7 +119,7 @@ check-all: ## check, and all slower tests; installs their tools; resumes on the 
 check-slow: build
 	$(MAKE) -j1 timed-powercut timed-test-packages timed-blackouts
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
-	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest timed-spin
+	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest timed-sim timed-spin
 
 # A stage inherits no flags. Otherwise "make -i" would record a failure as a pass.
 timed-%:
@@ -167,6 +167,10 @@ govulncheck: ## known vulnerabilities in the code that the two programs call (in
 sim: ## seeded simulations of quorum and pipes, and every seed that ever failed: SEEDS= of each, from TEST_SEED
 	$(GO) run ./test/sim -seeds $(or $(SEEDS),6000)
 	$(GO) run ./test/sim/pipes -seeds $(or $(SEEDS),3000)
+
+.PHONY: sim-short
+sim-short:
+	$(MAKE) sim SEEDS=3000
 
 .PHONY: spin
 spin: ## visit every state of a model of the quorum; each removed rule must fail there: ONLY= selects configurations (spin, gcc)
@@ -238,7 +242,7 @@ doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 	$(GOTEST) -count=1 ./test/doctor -rig -parallel 4
 
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
-	$(GOTEST) -count=1 -timeout 20m ./test/upgrade -long
+	$(GOTEST) -count=1 -timeout 20m -parallel 3 ./test/upgrade -long
 
 promqltest: build ## Prometheus's PromQL test suite on a real host; the same evaluations must pass as before
 	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GOTEST) -count=1 .

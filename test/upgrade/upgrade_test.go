@@ -36,18 +36,27 @@ func TestRollingUpgrade(t *testing.T) {
 	before, now := buildPrevious(t), programs.Path("")
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
-	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
-	t.Run("collector logins", func(t *testing.T) { upgradeCollectorLogins(t, before, now) })
-	t.Run("pipe accounts", func(t *testing.T) { upgradePipeAccounts(t, before, now) })
-	t.Run("pipe removals", func(t *testing.T) { upgradePipeRemovals(t, before, now) })
-	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
-	t.Run("held values", func(t *testing.T) { upgradeHeldValues(t, before, now) })
-	t.Run("alarms on values", func(t *testing.T) { upgradeAlarms(t, before, now) })
-	t.Run("dates without quotes", func(t *testing.T) { upgradeUnquotedDates(t, before, now) })
-	t.Run("drill", func(t *testing.T) { drillPreviousRelease(t, before, now) })
-	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
-	t.Run("tools", func(t *testing.T) { mixTools(t, before, now) })
-	t.Run("seals", func(t *testing.T) { mixSeals(t, before, now) })
+
+	// These do not limit the stalls of clients, so they share the machine.
+	for name, test := range map[string]func(t *testing.T, before, now string){
+		"collector data":       upgradeCollectorData,
+		"collector logins":     upgradeCollectorLogins,
+		"pipe accounts":        upgradePipeAccounts,
+		"pipe removals":        upgradePipeRemovals,
+		"summaries":            upgradeSummaries,
+		"held values":          upgradeHeldValues,
+		"alarms on values":     upgradeAlarms,
+		"dates without quotes": upgradeUnquotedDates,
+		"drill":                drillPreviousRelease,
+		"pipes":                upgradePipes,
+		"tools":                mixTools,
+		"seals":                mixSeals,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, before, now)
+		})
+	}
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
