@@ -23,8 +23,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/influxdb"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
-	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // This file moves a database from a real InfluxDB to a pair.
