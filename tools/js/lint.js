@@ -1,10 +1,9 @@
 // This program runs ESLint on each JavaScript file that exempt.txt does not list, and TypeScript's checker on those of
 // them that a browser loads. Run it at the root of the repository.
 
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { ESLint } from 'eslint';
-import ts from 'typescript';
 
 const toolsDir = 'tools/js';
 
@@ -16,12 +15,14 @@ const eslint = new ESLint({ overrideConfigFile: `${toolsDir}/eslint.config.js` }
 const findings = (await eslint.lintFiles(files)).filter((result) => result.messages.length > 0);
 process.stdout.write(await (await eslint.loadFormatter()).format(findings));
 
-// The tsc command would also report the exempt files that these import.
-const sources = files.filter((file) => file.includes('/assets/'));
-const { config } = ts.readConfigFile(`${toolsDir}/tsconfig.json`, ts.sys.readFile);
-const { options, errors } = ts.convertCompilerOptionsFromJson(config.compilerOptions, ts.sys.resolvePath(toolsDir));
-const program = ts.createProgram(sources.map(ts.sys.resolvePath), options);
-for (const file of sources) errors.push(...ts.getPreEmitDiagnostics(program, program.getSourceFile(ts.sys.resolvePath(file))));
-process.stdout.write(ts.formatDiagnostics(errors, ts.createCompilerHost(options)));
+// The checker also reports the exempt files. A diagnostic begins with its file, and its further lines are indented.
+const tsc = spawnSync(`${toolsDir}/node_modules/.bin/tsc`, ['--project', toolsDir, '--pretty', 'false'], {
+  encoding: 'utf8',
+  maxBuffer: Infinity,
+  stdio: ['ignore', 'pipe', 'inherit'],
+});
+if (tsc.status !== 0 && !tsc.stdout) throw new Error('run tsc', { cause: tsc.error ?? tsc.signal ?? tsc.status });
+const errors = tsc.stdout.split(/^(?=\S)/m).filter((diagnostic) => diagnostic && !exempt.includes(diagnostic.split('(')[0]));
+process.stdout.write(errors.join(''));
 
 process.exitCode = findings.length + errors.length > 0 ? 1 : 0;

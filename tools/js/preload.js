@@ -1,20 +1,17 @@
 // This module lets tests import the scripts of the pages: node --import ./tools/js/preload.js --test FILE.
+// It makes Node find them as package web serves them: as ES modules, with the shared ones beside them.
 
-import { register } from 'node:module';
+import { existsSync } from 'node:fs';
+import { registerHooks } from 'node:module';
 
-register('./hooks.js', import.meta.url);
+const shared = new URL('../../internal/web/assets/', import.meta.url);
 
-// Browsers have these functions, but Node 18 does not.
-Array.prototype.toSorted ??= function toSorted(compare) {
-  return [...this].sort(compare);
-};
+registerHooks({
+  resolve(specifier, context, next) {
+    const url = specifier.startsWith('.') && new URL(specifier, context.parentURL);
+    if (!url || !url.pathname.includes('/assets/')) return next(specifier, context);
 
-Map.groupBy ??= (items, keyOf) => {
-  const groups = new Map();
-  for (const item of items) {
-    const key = keyOf(item);
-    if (!groups.has(key)) groups.set(key, []);
-    groups.get(key).push(item);
-  }
-  return groups;
-};
+    const found = existsSync(url) ? url : new URL(url.pathname.split('/assets/').at(-1), shared);
+    return { url: found.href, format: 'module', shortCircuit: true };
+  },
+});
