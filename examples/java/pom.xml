@@ -3,11 +3,14 @@
   <groupId>example</groupId>
   <artifactId>meters</artifactId>
   <version>1</version>
+  <properties>
+    <maven.compiler.release>25</maven.compiler.release>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>com.taosdata.jdbc</groupId>
       <artifactId>taos-jdbcdriver</artifactId>
-      <version>3.8.3</version>
+      <version>3.10.1</version>
     </dependency>
   </dependencies>
 </project>

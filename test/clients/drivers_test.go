@@ -96,7 +96,7 @@ func TestDriverVersions(t *testing.T) {
 	t.Parallel()
 	p := startPair(t)
 	var started []*programs.Process
-	for _, driver := range []string{"jdbc32", "jdbc34", "jdbc"} {
+	for _, driver := range []string{"jdbc32", "jdbc34", "jdbc38", "jdbc"} {
 		programs.Query(t, p.Client, "CREATE DATABASE "+driver+" REPLICA 2")
 		started = append(started, p.javaWith(driver, "testdata/Prepared.java", driver).Start())
 	}
