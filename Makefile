@@ -157,7 +157,7 @@ lint: $(LINTER) lint-js ## golangci-lint, the tree's own checks, and lint-js
 	$(LINTER) run ./...
 	$(GOTEST) -count=1 ./test/lint
 
-lint-js: $(JS_TOOLS) ## ESLint, TypeScript's checker and the quick tests of the console's JavaScript (Node 18.19 or later, npm)
+lint-js: $(JS_TOOLS) ## ESLint, TypeScript's checker and the quick tests of the console's JavaScript (Node 26 or later, npm)
 	node tools/js/lint.js
 	node --import ./tools/js/preload.js --test test/console/js/*.test.mjs
 

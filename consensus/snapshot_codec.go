@@ -149,7 +149,7 @@ func compressChunks(plain []byte) []byte {
 	if len(plain) > maxCompressedBytes {
 		return plain
 	}
-	compressed := s2.Encode(nil, plain)
+	compressed := s2.Encode(nil, plain) //nolint:staticcheck // S2 is part of the protocol, which older peers speak too
 	if 1+len(compressed) >= len(plain) {
 		return plain
 	}
