@@ -41,5 +41,8 @@ func (q *quantile) of(window []promql.FPoint) (value float64, ok bool) {
 		return values[lower], true
 	}
 	upper := slices.Min(values[min(lower+1, len(values)-1):])
+	if upper == values[lower] {
+		return upper, true
+	}
 	return values[lower]*(1-weight) + upper*weight, true
 }
