@@ -171,6 +171,10 @@ func TestFalseVoteAfterPause(t *testing.T) {
 		paused, standby := v.Hosts[old], v.Hosts[1-old]
 		paused.Freeze()
 		insertRows(t, dial(t, standby), 5*round, 5*round+5)
+		// A write needs only the vgroup, and the mnode's election can end later.
+		await(t, "the standby leads the mnode and the vgroup", func() bool {
+			return standby.CountLog("became leader")-standby.CountLog("lost leadership") == 2
+		})
 
 		v.setOnVote(func(to id.Host, response peer.Message) {
 			if to == id.Host(old+1) {
@@ -183,7 +187,7 @@ func TestFalseVoteAfterPause(t *testing.T) {
 			v.nameLaterTerm(id.Host(2-old), 1)
 			v.nameLaterTerm(id.Host(old+1), 100)
 			v.mu.Unlock()
-			return standby.CountLog("lost leadership") >= deposed+2 // the mnode and the vgroup
+			return standby.CountLog("lost leadership") >= deposed+2
 		})
 
 		elected := standby.CountLog("became leader") + paused.CountLog("became leader")
