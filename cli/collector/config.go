@@ -32,12 +32,12 @@ type config struct {
 
 // Outputs returns the outputs of a new file for Telegraf.
 func (cfg config) Outputs() outputs {
-	o := newOutputs(cfg.Account, cfg.Password, cfg.Database, cfg.URLs)
-	o.Rate, o.CA = cmp.Or(cfg.Rate, DefaultRate), cfg.CA
+	o := newOutputs(cfg.Account, cfg.Password, cfg.Database, cfg.URLs, cfg.Program == "mqtt")
+	o.Rate, o.CA = cmp.Or(cfg.Rate, o.Rate), cfg.CA
 	if cfg.CAFile != "" {
 		o.Connection = "\n  tls_ca = " + strconv.Quote(cfg.CAFile)
 	}
-	if cfg.Program == "mqtt" {
+	if o.MQTT {
 		o.Selection = "\n  namepass = " + tomlList([]string{cfg.MQTT.Measurement}) +
 			" # the metrics of other inputs would hide a silent broker from the alarm NO_DATA"
 	}

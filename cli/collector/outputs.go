@@ -3,6 +3,7 @@ package collector
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,9 +18,10 @@ import (
 
 // The limits of Options.Rate, in metrics a second.
 const (
-	DefaultRate = 4000
-	minRate     = 100
-	maxRate     = 30_000 // a batch of ordinary lines stays below the 16 MiB of a request
+	DefaultRate     = 4000
+	DefaultMQTTRate = 3000 // it has the same batch
+	minRate         = 100
+	maxRate         = 30_000 // a batch of ordinary lines stays below the 16 MiB of a request
 )
 
 const (
@@ -61,7 +63,8 @@ type outputs struct {
 	URLs                        []string
 	CA                          string // PEM certificates that the file itself holds
 
-	Rate          int // the metrics a second that it writes while a host is dead
+	Rate          int  // the metrics a second that it writes while a host is dead
+	MQTT          bool // the file reads from a broker
 	Timeout       time.Duration
 	FlushInterval string
 	MinBuffer     int
@@ -73,19 +76,31 @@ type outputs struct {
 	OtherHeaders map[string]string // all but Prefer
 }
 
-func newOutputs(account, password, database string, urls []string) outputs {
-	return outputs{
+func newOutputs(account, password, database string, urls []string, mqtt bool) outputs {
+	o := outputs{
 		Account: account, Password: password, Database: database, URLs: urls,
-		Rate: DefaultRate, Timeout: defaultTimeout, FlushInterval: "1s", Dropped: []string{reportName},
+		Rate: DefaultRate, MQTT: mqtt, Timeout: defaultTimeout, FlushInterval: "1s", Dropped: []string{reportName},
 	}
+	if mqtt {
+		o.Rate = DefaultMQTTRate
+	}
+	return o
 }
 
 // Alias names the outputs in Telegraf's log and in its own metrics.
 func (o outputs) Alias() string { return aliasPrefix + o.Account }
 
-// Batch returns the size of a batch. On average, a batch waits for half of the timeout.
-func (o outputs) Batch() int {
-	return int(float64(o.Rate) * o.Timeout.Seconds() / 2 * (100 + headroom) / 100)
+// Batch returns the size of a batch.
+func (o outputs) Batch() int { return int(math.Round(float64(o.Rate) * o.batchSeconds())) }
+
+// batchSeconds returns the time whose metrics fill a batch. On average, a batch waits for half of the timeout.
+// A broker sends nothing meanwhile, so the next batch must then still cross from the broker to Telegraf.
+func (o outputs) batchSeconds() float64 {
+	seconds := o.Timeout.Seconds() / 2 * (100 + headroom) / 100
+	if o.MQTT {
+		return seconds * DefaultRate / DefaultMQTTRate
+	}
+	return seconds
 }
 
 // Narrow returns the filter of the output for InfluxDB 1.
@@ -98,9 +113,7 @@ func (o outputs) highestRate() int { return int(min(maxRate, maxRate*defaultTime
 func (o outputs) Buffer() int { return max(int(float64(o.Rate)*outageSeconds), minBuffer, o.MinBuffer) }
 
 // rateOfBatch is the inverse of Batch.
-func (o outputs) rateOfBatch(size int) int {
-	return int(float64(size) * 100 / (100 + headroom) * 2 / o.Timeout.Seconds())
-}
+func (o outputs) rateOfBatch(size int) int { return int(math.Round(float64(size) / o.batchSeconds())) }
 
 // WideRate is like Rate for the metrics that narrowFilter rejects. Below DefaultRate it falls only once its batch
 // would exceed the other one, so that a renewed file writes them no slower than before.

@@ -55,6 +55,7 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 
 // rateFor returns twice the present rate, or o.Rate if the present one is at most two thirds of that. A full batch then
 // holds 2.5 s of traffic, so a link that carries the traffic with a quarter to spare also carries that batch within the timeout.
+// With MQTT, both the batch and that link are a third larger.
 func (o outputs) rateFor(present float64) int {
 	if 3*present <= 2*float64(o.Rate) {
 		return o.Rate
@@ -131,9 +132,10 @@ func (f telegrafFile) advise(log io.Writer, present float64) {
 		fmt.Fprintf(log, "If most of those have over 15 fields, repeat this command with --rate %d.\n",
 			min(f.outputs.rateFor(wideShare*present), f.outputs.highestRate()))
 	}
-	if f.readsMQTT() {
+	if f.outputs.MQTT {
 		fmt.Fprintln(log, f.outputs.brokerAdvice())
 	}
-	fmt.Fprintln(log, "A restart loses Telegraf's backlog, so wait until all hosts are ready and the collector's newest rows have arrived.")
-	fmt.Fprintln(log, "Then install the file in its old place on the collector's machine, and run: systemctl restart telegraf")
+	fmt.Fprintln(log, "A restart loses Telegraf's backlog, except the messages that a broker keeps. "+
+		"So wait until all hosts are ready and the collector's newest rows have arrived.")
+	fmt.Fprintln(log, "If Telegraf does not have this file yet, install it in its old place, and run: systemctl restart telegraf")
 }

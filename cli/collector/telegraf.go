@@ -74,7 +74,7 @@ func parseTelegrafFile(text string) (f telegrafFile, _ error) {
 		if !s.writesRows() {
 			continue
 		}
-		o, err := decodeOutput(s)
+		o, err := decodeOutput(s, f.readsMQTT())
 		if err != nil {
 			return f, fmt.Errorf("[[%s]]: %w", s.name, err)
 		}
@@ -128,7 +128,7 @@ var (
 )
 
 // decodeOutput returns the settings of a section for which writesRows is true.
-func decodeOutput(s section) (o outputs, err error) {
+func decodeOutput(s section, mqtt bool) (o outputs, err error) {
 	settings, err := decodePlugin[outputSettings](s)
 	if err != nil {
 		return o, err
@@ -148,7 +148,7 @@ func decodeOutput(s section) (o outputs, err error) {
 		return o, errors.New("the new outputs need metricpass for themselves: move your filter to the inputs first")
 	}
 
-	if o, err = settings.outputs(); err != nil {
+	if o, err = settings.outputs(mqtt); err != nil {
 		return o, err
 	}
 	if o.Connection, err = encodeKeys(keys, connectionKeys); err != nil {
@@ -208,8 +208,8 @@ func encodeValue(value any) (string, error) {
 	return "{" + strings.Join(pairs, ", ") + "}", nil
 }
 
-func (s outputSettings) outputs() (o outputs, err error) {
-	o = newOutputs(s.Username, s.Password, s.Database, s.URLs)
+func (s outputSettings) outputs(mqtt bool) (o outputs, err error) {
+	o = newOutputs(s.Username, s.Password, s.Database, s.URLs, mqtt)
 	if s.Token != "" {
 		o.Account, o.Password, _ = strings.Cut(s.Token, ":")
 		o.Database = s.Bucket

@@ -1,6 +1,7 @@
 package collector
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -56,7 +57,7 @@ func TestRenewedFileEqualsNewFile(t *testing.T) {
 	} {
 		old := released(t, program)
 		cfg.Program, cfg.Database, cfg.Password, cfg.Path = program, "plant", "PASSWORD", telegrafPath
-		cfg.Rate = 800 // it has the batch of the released file
+		cfg.Rate = map[string]int{"telegraf": 800, "mqtt": 600}[program] // it has the batch of the released file
 		cfg.ClientID = regexp.MustCompile(`tnode[0-9a-f]{8}`).FindString(old)
 		want, err := cfg.render()
 		if err != nil {
@@ -142,6 +143,23 @@ func TestRenewalRefusesWhatItWouldLose(t *testing.T) {
 	} {
 		if _, err := parseTelegrafFile(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q for\n%s", err, want, text)
+		}
+	}
+}
+
+// The hosts compare the announced ceiling with the actual rate, so the doctor would miss a file that announces too much.
+func TestFileAnnouncesItsOwnCeiling(t *testing.T) {
+	for _, c := range []struct {
+		program              string
+		rate, ceiling, batch int
+	}{
+		{"telegraf", 0, 4000, 5000}, {"mqtt", 0, 3000, 5000}, {"telegraf", 6000, 6000, 7500}, {"mqtt", 6000, 6000, 10_000},
+	} {
+		text, err := config{Options: Options{Account: "a", Database: "d", Program: c.program, Rate: c.rate}}.render()
+		for _, want := range []string{fmt.Sprintf("ceiling=%d", c.ceiling), fmt.Sprintf("metric_batch_size = %d\n", c.batch)} {
+			if err != nil || !strings.Contains(text, want) {
+				t.Errorf("%+v: want %q, got %v\n%s", c, want, err, text)
+			}
 		}
 	}
 }
