@@ -29,6 +29,8 @@ type device struct {
 	clause string // target, and the list of all columns
 	notes  notes
 
+	contents []content // during the survey, for each binding
+
 	key  string  // in csvCodec.devices
 	next *device // of the row that has followed its last row
 }
@@ -37,7 +39,14 @@ type device struct {
 const maxDeviceBytes = 64 << 20
 
 // errTwin stops an import, unlike the other errors of deviceOf, which reject a line.
-var errTwin = errors.New("add the column tbname with the name of each line's table, or use --set tbname=NAME for a file of one device")
+var errTwin = errors.New("the device would get a second one")
+
+func (c *csvCodec) twinAdvice() string {
+	if c.ColumnsAs != "" {
+		return "use --columns-as tbname, and give each column the name of its table with " + c.header.renameFlags
+	}
+	return "add the column tbname with the name of each line's table, or use --set tbname=NAME for a file of one device"
+}
 
 // deviceOf returns the device of a row.
 func (c *csvCodec) deviceOf(fields []Field) (*device, error) {
@@ -83,8 +92,13 @@ func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 		return nil, err
 	}
 
+	if c.surveying {
+		d.contents = make([]content, len(c.bindings))
+		c.children.noteName(d)
+	}
+
 	const overhead = 256
-	c.deviceBytes += len(key) + len(d.clause) + overhead
+	c.deviceBytes += len(key) + len(d.clause) + len(d.contents) + overhead
 	if c.deviceBytes > maxDeviceBytes {
 		clear(c.devices)
 		c.deviceBytes = 0
@@ -159,6 +173,33 @@ type children struct {
 	// unread holds those tables by their names in lower case, if the account may not read their tags.
 	unread map[string]string
 	unsure bool // a new device may be one of unread
+
+	inFile  map[uint64]bool // the names that a line of the file has
+	recased []string        // new names in the file, each of which exists in lower case
+}
+
+// noteName records the name of a device in the file.
+func (e *children) noteName(d *device) {
+	switch {
+	case e.inFile[d.table]:
+	case e.names[d.table]:
+		e.inFile[d.table] = true
+	case e.names[xxhash.Sum64String(strings.ToLower(d.name))]:
+		e.inFile[d.table] = true
+		e.recased = append(e.recased, d.name)
+	}
+}
+
+// checkCase returns an error if a new name in the file may mean an existing table. SQL stores the name FT01 as ft01, unless
+// it is in backquotes. A file that has both names means two tables.
+func (e *children) checkCase() error {
+	for _, name := range e.recased {
+		if lower := strings.ToLower(name); !e.inFile[xxhash.Sum64String(lower)] {
+			return fmt.Errorf("the table %s exists, and with the name %q %w: write tbname in lower case, or create the other table in SQL",
+				quoteName(lower), name, errTwin)
+		}
+	}
+	return nil
 }
 
 func (e *children) has(d *device) bool { return e.names[d.table] || e.named[d.table] != "" }
@@ -171,12 +212,11 @@ func (c *csvCodec) checkTwin(d *device, fields []Field) error {
 		return nil
 	}
 	if name := e.named[d.table]; name != "" {
-		return fmt.Errorf("the table %s has the same tags, and the device would get a second one: %w", quoteName(name), errTwin)
+		return fmt.Errorf("the table %s has the same tags, and %w", quoteName(name), errTwin)
 	}
 	for _, b := range c.identifying {
 		if name := e.unread[strings.ToLower(strings.TrimSpace(fields[b.field].Text))]; name != "" {
-			return fmt.Errorf("the table %s is named like its tag %s, and the device would get a second one: %w",
-				quoteName(name), b.Name, errTwin)
+			return fmt.Errorf("the table %s is named like its tag %s, and %w", quoteName(name), b.Name, errTwin)
 		}
 	}
 	e.unsure = e.unsure || len(e.unread) > 0
@@ -186,12 +226,10 @@ func (c *csvCodec) checkTwin(d *device, fields []Field) error {
 // fetchChildren sets c.children. It needs only INSERT, and finds more with READ.
 func (c *csvCodec) fetchChildren(ctx context.Context) error {
 	e := &c.children
-	*e = children{names: map[uint64]bool{}, named: map[uint64]string{}, unread: map[string]string{}}
+	*e = children{names: map[uint64]bool{}, named: map[uint64]string{}, unread: map[string]string{}, inFile: map[uint64]bool{}}
 	listNames := fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND stable_name = %s",
 		quoteText(c.Table.Database), quoteText(c.Table.Name))
-	if !c.derivesName { // deviceOf asks only for padded names
-		listNames += " AND (table_name LIKE ' %' OR table_name LIKE '% ')"
-	} else {
+	if c.derivesName {
 		err := c.fetchTags(ctx)
 		if refusal, ok := errors.AsType[*client.Error](err); !ok || refusal.Code != errcode.Denied {
 			return err
@@ -201,7 +239,7 @@ func (c *csvCodec) fetchChildren(ctx context.Context) error {
 	return c.eachResultRow(ctx, listNames, func(cells []any) {
 		name := client.Text(cells[0])
 		e.names[xxhash.Sum64String(name)] = true
-		if isDerived := len(name) == len("t_")+32 && strings.HasPrefix(name, "t_"); !isDerived {
+		if isDerived := len(name) == len("t_")+32 && strings.HasPrefix(name, "t_"); c.derivesName && !isDerived {
 			e.unread[strings.ToLower(name)] = name
 		}
 	})

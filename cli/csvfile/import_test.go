@@ -58,6 +58,14 @@ func dryCreate(t *testing.T, content []byte, o Options) (string, error) {
 func TestInfer(t *testing.T) {
 	const day = "2026-03-01"
 	column := func(values ...string) string { return "ts,v\n" + day + "," + strings.Join(values, "\n"+day+",") }
+	bySignal := Options{Tags: []string{"signal"}}
+	signals := func(flow string, states ...string) string {
+		file := "ts,signal,v\n" + day + ",FT01," + flow
+		for i, state := range states {
+			file += fmt.Sprintf("\n%s 0%d:00,P1,%s", day, i, state)
+		}
+		return file
+	}
 	for _, c := range []struct {
 		file    string
 		options Options
@@ -88,6 +96,18 @@ func TestInfer(t *testing.T) {
 		{file: column("1.5", `"2,5"`), want: `line 2 has "1.5", but line 3 has "2,5"`},
 		{file: column("1.5", "1.5", `"2,5"`), want: "another decimal separator"},
 		{file: "ts;v\n" + day + ";1.315", want: "may be two numbers"},
+		{file: "ts\tv\n14.03.2026\t1.315\n15.03.2026\t987", want: "may be two numbers"},
+		{file: "ts\tv\n" + day + "\t1.315", want: " 1.315\n"},
+		{file: "ts,v,firmware\n" + day + ",1.315,1.200.300", want: "may be two numbers"},
+		{file: "ts,v,total\n" + day + `,1.315,"1.200,5"`, want: " 1315 "},
+		{file: column("1.315", "1.200.300"), want: " 1315\n"},
+		{file: ",flow\n" + day + ",1\n,level\n2026-03-02,4", want: "line 3 seems to be a header"},
+		{file: ",111,222\n" + day + ",1,2\n,333,444\n2026-03-02,4,3", want: "line 3 seems to be a header"},
+		{file: ",flow\n" + day + ",1\n,2\n2026-03-02,4", want: "Would import 2 rows"},
+		{file: signals("9.5", "Läuft", "Steht"), options: bySignal, want: `line 3 has "Läuft", which would make text of the numbers`},
+		{file: signals("100", "Run", "Idle", "Fault"), options: bySignal, want: "with --true"},
+		{file: signals("E1", "E2", "E3", "404"), options: bySignal, want: "v VARCHAR(16)"},
+		{file: "ts,FT01,P1,P2\n" + day + ",9.5,Run,Fault", options: Options{ColumnsAs: "signal"}, want: "with --true"},
 		{file: column("192.168.100.200"), want: "v VARCHAR(16)"},
 		{file: column("NaN", "NaN"), want: "use --null 'NaN'"},
 		{file: column("NaN", "n/a", "-", "1"), want: "use --null 'NaN' --null 'n/a' --null '-'"},

@@ -112,13 +112,26 @@ type profile struct {
 	suffix   string // of the first value of kindText
 	suffixed sample // the values of kindText, up to the first without that suffix
 
+	// In a historian's file, the words of some devices share a column with the numbers of others.
+	numericDevices int    // those with only numbers
+	text           sample // the values of kindText
+
 	// The word NULL is no value beside numbers, booleans or times. These fields decide if there are none.
 	quotedNull bool   // in quotes, as export writes that text
 	bareNull   sample // without quotes
 }
 
-// profile adds the fields of a row to c.profiles.
-func (c *csvCodec) profile(fields []Field, line int64) error {
+// content is what one device has had in one field so far.
+type content uint8
+
+const (
+	noContent content = iota
+	onlyNumbers
+	someText
+)
+
+// profile adds the fields of a row to c.profiles. d is its device, or nil if that is invalid.
+func (c *csvCodec) profile(fields []Field, d *device, line int64) error {
 	for i := range c.bindings {
 		b := &c.bindings[i]
 		f, p := &fields[b.field], &c.profiles[b.field]
@@ -129,7 +142,10 @@ func (c *csvCodec) profile(fields []Field, line int64) error {
 		case b.isNew && !utf8.ValidString(f.Text):
 			return fmt.Errorf("line %d is not in UTF-8: %s", line, encodingAdvice)
 		case b.Type == sql.TypeNull:
-			p.add(&c.cells, f, line)
+			k, hasValue := p.add(&c.cells, f, line)
+			if hasValue && d != nil && len(c.identifying) > 0 {
+				p.noteDevice(&d.contents[i], k)
+			}
 		case b.Type.Numeric() && !c.cells.isNull(f, b.Type):
 			text := strings.TrimSpace(f.Text)
 			p.numbers[notationOf(text)].add(text, line)
@@ -138,7 +154,20 @@ func (c *csvCodec) profile(fields []Field, line int64) error {
 	return nil
 }
 
-func (p *profile) add(cells *cellReader, f *Field, line int64) {
+// noteDevice updates the content of a device for a value of kind k.
+func (p *profile) noteDevice(c *content, k kind) {
+	switch isNumber := k <= kindFraction; {
+	case isNumber && *c == noContent:
+		*c = onlyNumbers
+		p.numericDevices++
+	case !isNumber && k != kindMarker:
+		p.numericDevices -= count(*c == onlyNumbers)
+		*c = someText
+	}
+}
+
+// add adds one field, and returns the kind of its value, if it has one.
+func (p *profile) add(cells *cellReader, f *Field, line int64) (_ kind, hasValue bool) {
 	text := strings.TrimSpace(f.Text)
 	if cells.isNull(f, sql.TypeDouble) {
 		switch {
@@ -148,7 +177,7 @@ func (p *profile) add(cells *cellReader, f *Field, line int64) {
 		default:
 			p.bareNull.add(text, line)
 		}
-		return
+		return 0, false
 	}
 
 	n := notationOf(text)
@@ -159,6 +188,9 @@ func (p *profile) add(cells *cellReader, f *Field, line int64) {
 	p.bits += int64(count(k == kindInteger && (text == "0" || text == "1")))
 	if k == kindQuantity {
 		p.quantity.add(text, line)
+	}
+	if k == kindText {
+		p.text.add(text, line)
 	}
 	if k == kindText && p.suffixed.count == p.counts[k]-1 {
 		if match := suffixed.FindStringSubmatch(text); match != nil && (p.suffix == "" || p.suffix == strings.TrimSpace(match[1])) {
@@ -172,6 +204,7 @@ func (p *profile) add(cells *cellReader, f *Field, line int64) {
 		p.words = append(p.words, sample{})
 		p.words[len(p.words)-1].add(text, line)
 	}
+	return k, true
 }
 
 func (p *profile) count(of ...kind) (n int64) {
@@ -241,6 +274,9 @@ func (p *profile) doubt(cells *cellReader) error {
 	case t.Numeric() && unreadable.count > 0:
 		return fmt.Errorf("line %d has %q, but other numbers have another decimal separator: correct the file",
 			unreadable.line, unreadable.text)
+	case p.numericDevices > 0 && p.text.count > 0 && (isText || len(words) == 0):
+		return fmt.Errorf("line %d has %q, which would make text of the numbers of other devices: %s",
+			p.text.line, p.text.text, stateAdvice)
 	case len(words) == 0, t == sql.TypeBool, isText && !t.Numeric():
 		return nil
 	case quantities.count > 0 && p.count(kindCode) == 0:

@@ -120,6 +120,10 @@ func (h *header) orderOf(fields []Field, cells *cellReader) (order []int) {
 // mayBeHeader reports whether a line without a valid time seems to name columns.
 func (c *csvCodec) mayBeHeader(fields []Field) bool {
 	h := &c.header
+	if t := h.time[0]; h.texts[t] == "" && t < len(fields) && fields[t].isBlank() && c.parts.hasRows && c.resemblesNames(fields) {
+		return true // pandas gives the time no name
+	}
+
 	known, numbers := 0, 0
 	distinct := map[string]bool{}
 	for _, f := range fields {
@@ -146,6 +150,15 @@ func (c *csvCodec) mayBeHeader(fields []Field) bool {
 	// All names are new. Two words could as well be a logger's error message.
 	namesTime := slices.ContainsFunc(fields, func(f Field) bool { return timeWord.MatchString(f.Text) })
 	return len(distinct) >= h.named && (namesTime || h.named > 2 && h.hasNumbers)
+}
+
+// resemblesNames reports whether fields differ from the rows as the first header does: by a lack of numbers,
+// or by numbers such as those of meters.
+func (c *csvCodec) resemblesNames(fields []Field) bool {
+	if slices.ContainsFunc(fields, hasNumber) {
+		return slices.ContainsFunc(c.header.texts[:c.header.width], isDecimal)
+	}
+	return c.header.hasNumbers
 }
 
 // checkMisfit is checkHeader for a line that does not fit the first header, but may be a row of another.

@@ -105,9 +105,15 @@ func (e *numberEvidence) of(some ...notation) (all sample) {
 	return all
 }
 
-// decideComma reports whether the file has decimal commas. trustsPoint means that 1.315 is a fraction
-// unless the file has numbers such as 1.315,5.
-func (e *numberEvidence) decideComma(trustsPoint, semicolons bool) (bool, error) {
+// provesGroups reports whether the points in one column separate thousands. Alone, 1.200.300 may be a version, and so says
+// nothing about 1.315 in another column.
+func (e *numberEvidence) provesGroups() bool {
+	return e[groupedComma].count > 0 && (strings.Contains(e[groupedComma].text, ",") || e.of(comma, unclearPoint, unclearComma).count > 0)
+}
+
+// decideComma reports whether the file has decimal commas. trustsPoint means that 1.315 may be a fraction even beside
+// a decimal comma. expectsComma means that the file has another custom of the countries with decimal commas.
+func (e *numberEvidence) decideComma(trustsPoint, expectsComma bool) (bool, error) {
 	points, commas := e.of(point, groupedPoint), e.of(comma, groupedComma)
 	unclear := e[unclearComma]
 	switch {
@@ -116,11 +122,11 @@ func (e *numberEvidence) decideComma(trustsPoint, semicolons bool) (bool, error)
 	case points.count > 0:
 		return false, fmt.Errorf("line %d has %q, but line %d has %q: correct the file, or use --decimal-comma or --decimal-comma=false",
 			points.line, points.text, commas.line, commas.text)
-	case commas.count > 0 && trustsPoint && e[unclearPoint].count > 0 && e[groupedComma].count == 0:
+	case commas.count > 0 && trustsPoint && e[unclearPoint].count > 0:
 		unclear = e[unclearPoint]
 	case commas.count > 0:
 		return true, nil
-	case unclear.count == 0 && semicolons && !trustsPoint:
+	case unclear.count == 0 && expectsComma && !trustsPoint:
 		unclear = e[unclearPoint]
 	}
 

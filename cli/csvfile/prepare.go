@@ -283,6 +283,9 @@ func (c *csvCodec) check(ctx context.Context) (doubt, err error) {
 	if err := c.decideReading(ctx); err != nil {
 		return nil, err
 	}
+	if err := c.children.checkCase(); err != nil {
+		return nil, c.refuse(err)
+	}
 	c.printAssumptions()
 	c.summary.unsure = c.children.unsure
 	if doubt, err = c.inferTypes(); err != nil {

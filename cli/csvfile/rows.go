@@ -195,14 +195,14 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 
 // finishRow converts the fields of r, which has its time. It sets r.fault, or returns an error that stops the import.
 func (c *csvCodec) finishRow(r *row, fields []Field) error {
+	d, err := c.deviceOf(fields)
 	if c.surveying {
-		if err := c.profile(fields, r.line); err != nil {
+		if err := c.profile(fields, d, r.line); err != nil {
 			return err
 		}
 	}
-	d, err := c.deviceOf(fields)
 	if err != nil && errors.Is(err, errTwin) {
-		return fmt.Errorf("line %d: %w", r.line, err)
+		return fmt.Errorf("line %d: %w: %s", r.line, err, c.twinAdvice())
 	}
 	r.fault = err
 	if err == nil {

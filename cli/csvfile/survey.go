@@ -167,17 +167,19 @@ func (c *csvCodec) revise() error {
 	c.order, dateDoubt = c.dates.decide(c.times)
 
 	var numbers numberEvidence
+	trustsPoint := c.Format.Delimiter == ',' || c.given.Delimiter != 0
 	for _, b := range c.bindings {
 		p := &c.profiles[b.field]
 		if b.Type.Numeric() || b.Type == sql.TypeNull && p.column(b.Name).Type.Numeric() {
 			for n := range numbers {
 				numbers[n].merge(p.numbers[n])
 			}
+			trustsPoint = trustsPoint && !p.numbers.provesGroups()
 		}
 	}
 	if !c.DecimalGiven && !c.given.DecimalComma {
-		trustsPoint := c.Format.Delimiter == ',' || c.given.Delimiter != 0
-		c.Format.DecimalComma, numberDoubt = numbers.decideComma(trustsPoint, c.Format.Delimiter == ';')
+		expectsComma := c.Format.Delimiter == ';' || c.dates.dotted.count > 0 || c.dates.proven['.']
+		c.Format.DecimalComma, numberDoubt = numbers.decideComma(trustsPoint, expectsComma)
 	}
 	c.grouped = numbers.hasGroups(c.Format.DecimalComma)
 	return cmp.Or(c.periods.check(), dateDoubt, numberDoubt)
