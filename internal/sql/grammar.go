@@ -363,7 +363,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. " +
 		"So is a number that would be a time between 2000 and a century from now in another unit than the database's, " +
 		"such as 1798761600000 for PRECISION 'ns', as the digits of a date, or as a year near the present one: " +
-		"write that time in quotes. The tables are not dropped.",
+		"write that time in quotes. A number beside NOW or TODAY(), as in NOW - 30, is refused unless it amounts to " +
+		"whole hours or at least a day: write a duration, such as 30d. The tables are not dropped.",
 	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
 }, {
 	Name:   "UNDELETE",

@@ -43,7 +43,7 @@ func checkNumericBounds(env *expr.Env, src *source, condition sql.Expr) (err err
 
 func checkNumericBound(env *expr.Env, bound sql.Expr) error {
 	if contains(namesTime, bound) {
-		return nil
+		return checkShifts(env, bound)
 	}
 
 	// A duration counts in the database's unit, so 1798451561000 - 1h is no recent time in any unit.
@@ -64,6 +64,26 @@ func checkNumericBound(env *expr.Env, bound sql.Expr) error {
 	return errorf(errcode.DeleteWhere, "DELETE: %s is %s in this database, whose PRECISION is '%s', but %s as %s: "+
 		"write the time that you mean in single quotes", sql.Brief(bound), describeTime(env.Precision.Time(n)), env.Precision,
 		describeTime(meant), how)
+}
+
+// checkShifts refuses a bound such as NOW - 30 or NOW - 30 * 86400. The number counts in the database's unit, so
+// a DELETE that is meant to keep 30 days would keep almost nothing. Whole hours, and a day or more, are evidently meant.
+func checkShifts(env *expr.Env, bound sql.Expr) (err error) {
+	isDuration := func(e sql.Expr) bool { _, ok := e.(sql.Duration); return ok }
+	hour := int64(time.Hour / env.Precision.Unit())
+	sql.Walk(bound, func(e sql.Expr) bool {
+		b, ok := e.(*sql.Binary)
+		shiftsTime := ok && (b.Op == sql.OpAdd || b.Op == sql.OpSub) && contains(namesPresent, b.X)
+		if !shiftsTime || contains(isDuration, b.Y) || contains(namesTime, b.Y) {
+			return err == nil
+		}
+		if n, ok, _ := constantTime(env, b.Y); ok && n%hour != 0 && max(n, -n) < 24*hour {
+			err = errorf(errcode.DeleteWhere, "DELETE: the number %s counts as %s in this database, whose PRECISION is '%s': "+
+				"write a duration with its unit, such as 30d", sql.Brief(b.Y), time.Duration(n)*env.Precision.Unit(), env.Precision)
+		}
+		return err == nil
+	})
+	return err
 }
 
 // shiftedOperand returns x if e is x plus or minus a duration, and otherwise nil.
@@ -90,15 +110,16 @@ func describeTime(t time.Time) string {
 	return "'" + t.Format(time.RFC3339Nano) + "'"
 }
 
+// namesPresent reports whether e is NOW or TODAY.
+func namesPresent(e sql.Expr) bool {
+	c, isCall := e.(*sql.Call)
+	return isCall && (c.Name == "now" || c.Name == "today")
+}
+
 // namesTime reports whether e is NOW, TODAY or a text other than a number. These do not depend on a unit.
 func namesTime(e sql.Expr) bool {
-	switch e := e.(type) {
-	case *sql.Call:
-		return e.Name == "now" || e.Name == "today"
-	case *sql.Literal:
-		return isString(e) && strings.TrimLeft(strings.TrimSpace(e.Value.Text), "+0123456789") != ""
-	}
-	return false
+	l, isLiteral := e.(*sql.Literal)
+	return namesPresent(e) || isLiteral && isString(l) && strings.TrimLeft(strings.TrimSpace(l.Value.Text), "+0123456789") != ""
 }
 
 // timeUnits lists the units in which programs count time.
@@ -129,7 +150,7 @@ func otherReading(n int64, p sql.Precision, now time.Time) (meant time.Time, nam
 			meant, name = time.Unix(seconds, 0).UTC(), unit.name
 		}
 	}
-	for _, layout := range []string{"20060102", "200601021504", "20060102150405"} {
+	for _, layout := range []string{"200601", "20060102", "200601021504", "20060102150405"} {
 		if t, err := time.Parse(layout, strconv.FormatInt(n, 10)); err == nil && isRecent(t.Unix()) {
 			meant, name = t, "a date"
 		}
