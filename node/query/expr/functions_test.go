@@ -167,7 +167,7 @@ which a working device is silent. The value from before the time range counts to
 - A window is returned if it has a row, or if a function has a result in it. FILL adds the others.
   Only INTERVAL makes windows, and it cannot have SLIDING.
 - WHERE may have one time range, conditions on tags, and IS NOT NULL. It may test no value, because the function would
-  bridge the rows that it removes. Put such a condition into x.
+  bridge the rows that it removes. Put such a condition into x. If x reads several columns, IS NOT NULL is refused too.
 - They read a table, and not a subquery or a view. A super table needs PARTITION BY tbname, or an aggregate across tables.
 - A stream accepts only HELD_AVG, and only of one column.
 

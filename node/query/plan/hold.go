@@ -51,9 +51,13 @@ func (p *planner) holding(q *query, keys *exprList, bound []*expr.Aggregate) (*e
 		return nil, err
 	}
 	for _, a := range bound {
-		if a.Input != expr.HeldResult {
-			q.addImpliedKeys(keys, q.src.fieldExprs(a.HeldArg))
+		if a.Input == expr.HeldResult {
+			continue
 		}
+		if err := q.src.checkKeepsHeldValues(a, and(where)); err != nil {
+			return nil, err
+		}
+		q.addImpliedKeys(keys, q.src.fieldExprs(a.HeldArg))
 	}
 
 	h := &exec.Holding{Span: block.Range{From: span.From, To: min(span.To, p.env.Precision.Of(p.env.Time.Now))}}
@@ -183,6 +187,37 @@ func (p *planner) checkHolding(q *query, keys []sql.Expr, a *expr.Aggregate) (sp
 			"the function would bridge the excluded rows. Put the condition into its argument, as in IF(quality = 'good', kw, NULL)")
 	}
 	return span, where, err
+}
+
+// checkKeepsHeldValues refuses a condition of WHERE that removes values of a function that holds several columns.
+// A quality flag may arrive in a row of its own, which reading IS NOT NULL would remove.
+func (s *source) checkKeepsHeldValues(a *expr.Aggregate, condition sql.Expr) error {
+	if condition == nil {
+		return nil
+	}
+	columns := s.heldColumns(a.HeldArg)
+	for _, column := range columns {
+		if len(columns) > 1 && !s.keepsValues(condition, column) {
+			return sql.UnsupportedUse(strings.ToUpper(a.Function.Name)+" of several columns with IS NOT NULL in WHERE",
+				"it would miss the rows that have only "+sql.Brief(column)+". Remove the condition, because a NULL replaces no held value")
+		}
+	}
+	return nil
+}
+
+// keepsValues reports whether a condition is sure to select either all values of a column in a table, or none.
+func (s *source) keepsValues(condition, column sql.Expr) bool {
+	switch e := condition.(type) {
+	case *sql.IsNull:
+		if e.Not && s.fieldOf(e.X) == s.fieldOf(column) {
+			return true
+		}
+	case *sql.Binary:
+		if e.Op == sql.OpAnd {
+			return s.keepsValues(e.X, column) && s.keepsValues(e.Y, column)
+		}
+	}
+	return s.perTable(condition)
 }
 
 // compileHeld sets call.X to x, as a function of the keys, the row time and the held columns.
