@@ -51,7 +51,7 @@ func CheckHoldLimit(c *Call) error {
 		"A series that has ended still counts for that long, and a longer silence becomes a gap. "+
 		"If all devices are polled, allow a few missed polls, as in %[1]s(%[2]s, 1h). "+
 		"If some send only changes, allow their longest time without a change, as in %[1]s(%[2]s, 30d). "+
-		"See tnode help data/rollups", strings.ToUpper(c.Name), Brief(c.Args[0]))
+		"See tnode help data/queries#values-that-are-sent-on-change", strings.ToUpper(c.Name), Brief(c.Args[0]))
 }
 
 // addImpliedLimit gives e a limit if it is a HELD_AVG without one, and reports whether it was.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode"
+	"unicode/utf8"
 )
 
 // This file suggests corrections for misspelled names and keywords.
@@ -66,6 +68,12 @@ var innerDot = regexp.MustCompile(`\w\.[A-Za-z_]`)
 func (p *parser) dotHint() string {
 	around := p.src[max(p.tok.pos-1, 0):min(p.tok.pos+2, len(p.src))]
 	return when(innerDot.MatchString(around), "; a table or column name with a dot needs backquotes")
+}
+
+// letterHint returns the suffix of a syntax error at a letter outside ASCII, which collectors and imports put into names.
+func (p *parser) letterHint() string {
+	r, _ := utf8.DecodeRuneInString(p.src[p.tok.pos:])
+	return when(r >= utf8.RuneSelf && unicode.IsLetter(r), "; a name with letters other than A to Z needs backquotes")
 }
 
 // keywordHint returns the suffix of a syntax error that suggests a keyword for the current token,
