@@ -30,24 +30,23 @@ type UserOffer struct {
 	Excluded Exclusions       `json:",omitzero"`
 }
 
-// Exclusions lists the databases with REPLICATE 0 on which an offer has REVOKEs. The source does not know whether
-// the pipe has ever carried them, so the sink applies those REVOKEs only to a database that Source has fed.
+// Exclusions lists the databases on which an offer has REVOKEs, although they have REPLICATE 0 or the sink has not
+// accepted them. The source does not know whether the pipe has ever carried a database of that name, so the sink
+// applies those REVOKEs only to a database that Source has fed.
 type Exclusions struct {
 	Source    id.Cluster
 	Databases []string
 }
 
 // UserOffer returns the offer of a pipe. It has the grants and REVOKEs on all databases (*.*), and on those that the
-// pipe replicates and its sink has accepted. REPLICATE 0 withholds only the grants. Of an administrator it has only the
-// removals, and the version of the password: the sink may have an ordinary copy from before the appointment.
+// pipe selects. Of a database with REPLICATE 0, or one that the sink has not accepted, it withholds only the grants.
+// Of an administrator it has only the removals, and the version of the password: the sink may have an ordinary copy
+// from before the appointment.
 func (v *View) UserOffer(p Pipe) UserOffer {
-	carries := func(database string) bool {
-		db, _ := v.Database(database)
-		return database == "" || p.Selects(database) && !db.IsNewTo(p)
-	}
+	carries := func(database string) bool { return database == "" || p.Selects(database) }
 	excludes := func(database string) bool {
 		db, _ := v.Database(database)
-		return db.NoReplicate
+		return db.NoReplicate || db.IsNewTo(p)
 	}
 
 	offer := UserOffer{Dropped: v.DroppedUsers}

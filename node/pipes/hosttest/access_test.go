@@ -131,10 +131,21 @@ func TestPipeTakesNoDatabaseOfTheSink(t *testing.T) {
 		check("REPLICATE 0")
 	})
 	step(t, "the operator merges one database", func(t *testing.T) {
-		a.Run(t, "CREATE TABLE stock.more (ts TIMESTAMP, v INT)", "INSERT INTO stock.more VALUES (NOW, 8)")
+		a.Run(t, "CREATE TABLE stock.more (ts TIMESTAMP, v INT)", "INSERT INTO stock.more VALUES (NOW, 8)", "GRANT READ ON stock.* TO dev")
 		must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "p", Databases: []string{"stock"}}))
 		b.AwaitRows(t, "SELECT v FROM stock.more", "v=8")
+		a.Run(t, "START PIPE p")
+		b.AwaitRows(t, "SHOW GRANTS", "user_name=dev", "db_name=stock")
 		awaitHeld("payroll")
+	})
+	step(t, "a table in the trash holds its database back until it is purged", func(t *testing.T) {
+		createWithRow(t, b, "bonus", 1)
+		b.Run(t, "DROP TABLE bonus.t")
+		createWithRow(t, a, "bonus", 2)
+		awaitHeld("bonus")
+		b.Run(t, "PURGE TABLE bonus.t")
+		a.Run(t, "START PIPE p")
+		b.AwaitRows(t, "SELECT v FROM bonus.t", "v=2")
 	})
 	step(t, "a database that is created again joins only its own copy", func(t *testing.T) {
 		a.Run(t, "DROP DATABASE plant", "DROP DATABASE stock")
@@ -142,6 +153,14 @@ func TestPipeTakesNoDatabaseOfTheSink(t *testing.T) {
 		createWithRow(t, a, "stock", 9)
 		b.AwaitRows(t, "SELECT v FROM plant.t", "v=2")
 		awaitHeld("stock")
+	})
+	step(t, "a REVOKE ends the grant that was copied before its database was held back", func(t *testing.T) {
+		readsStock := func() bool { return runsAs(t, b, "dev", oldPassword, "SELECT * FROM stock.t") }
+		if !readsStock() {
+			t.Fatal("the grant on the merged database was not copied")
+		}
+		a.Run(t, "GRANT READ ON stock.* TO dev", "REVOKE READ ON stock.* FROM dev", "START PIPE p")
+		programs.Await(t, "dev cannot read stock at the sink", func() bool { return !readsStock() })
 	})
 }
 
