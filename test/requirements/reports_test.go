@@ -111,13 +111,15 @@ func TestReportsGuide(t *testing.T) {
 	t.Run("daily report", func(t *testing.T) {
 		const section = "#send-a-daily-report-once"
 		h.Exec("INSERT INTO water.inlet2 VALUES (TODAY() - 1d, 2000) (TODAY(), 4400) water.town VALUES (TODAY() - 1d, 20000) (TODAY(), 22000)")
+		h.Exec("INSERT INTO water.village USING water.meters TAGS ('out', 1) VALUES (TODAY() - 12h, 500)")
 		h.install(t, "daily-report", docs.Blocks(t, reportsGuide+section, "sh")[0])
 		timer := strings.TrimSpace(strings.Replace(timerCommand(t, section), "/usr/local/bin/", "./", 1))
 		checkCommand(t, h.shell(t, "mkdir mailbox; if "+timer+"; then exit 1; fi; rmdir mailbox"), 0)
 		got := checkCommand(t, h.shell(t, timer+" & other=$!; "+timer+"; wait $other; cat mailbox"), 0)
 		midnightHasPassed := h.Int("SELECT COUNT(*) FROM water.inlet2 WHERE ts = TODAY()") == 0
-		if !midnightHasPassed && !regexp.MustCompile(`^day,loss\n[-\d]+ 00:00:00,200\n$`).MatchString(got) {
-			t.Errorf("got the mails %q, want one with a loss of 200", got)
+		want := regexp.MustCompile(`^day,loss\n[-\d]+ 00:00:00,200\n\nmeter,incomplete_after\nvillage,[-\d :]+\n$`)
+		if !midnightHasPassed && !want.MatchString(got) {
+			t.Errorf("got the mails %q, want one with a loss of 200 and a late meter", got)
 		}
 	})
 
