@@ -91,7 +91,7 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	job := schedule.Job{Schedule: s, DataDir: dataDir, Series: id.Cluster(seriesID), KeepOmitted: !c.IsSet("keep"), NewRecoveryKey: newKey}
 	if err := job.Run(c.Context, socket, c.App.Writer); err != nil {
 		if newKey != "" {
-			fmt.Fprintln(c.App.Writer, "The recovery key above is not in use, and an earlier key stays valid. "+
+			fmt.Fprintln(c.App.Writer, "The recovery key above is not in use. If you have an earlier key, it stays valid. "+
 				"You need the key above only for a backup that this command has saved.")
 		}
 		return fmt.Errorf("the schedule was not changed: %w", err)
