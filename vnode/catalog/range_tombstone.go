@@ -76,7 +76,8 @@ func ParseRangeTombstones(src []byte) (RangeTombstones, error) {
 	return parseOverlapping(src, math.MinInt64, math.MaxInt64)
 }
 
-// parseOverlapping is like ParseRangeTombstones followed by Overlapping. It does not check what follows last.
+// parseOverlapping is like ParseRangeTombstones followed by Overlapping. Unless the range is all time,
+// src must be valid: it checks neither what precedes first nor what follows last.
 func parseOverlapping(src []byte, first, last int64) (list RangeTombstones, err error) {
 	if len(src) == 0 {
 		return nil, nil
@@ -89,6 +90,8 @@ func parseOverlapping(src []byte, first, last int64) (list RangeTombstones, err 
 	if first == math.MinInt64 && last == math.MaxInt64 {
 		const usualBytes = 28 // of one tombstone
 		list = slices.Grow(list, len(src)/usualBytes)
+	} else if version == rangeTombstonesVersion {
+		d = unpack.Checked(skipEnded(d.Rest(), first))
 	}
 
 	for previousEnd := int64(math.MinInt64); len(d.Rest()) > 0; {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -76,12 +77,14 @@ func TestParsedPartEqualsPartOfParsedList(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seeds.For(t), 0))
 	for range 1000 {
 		var list RangeTombstones
-		for range rng.IntN(20) {
-			from := rng.Int64N(100) - 50
-			list = list.With(RangeTombstone{Range: block.Range{From: from, To: from + 1 + rng.Int64N(5)}, NoStart: rng.IntN(20) == 0})
+		unit := int64(1) << rng.IntN(54)
+		for range rng.IntN(80) {
+			from := rng.Int64N(400) - 200
+			span := block.Range{From: from * unit, To: (from + 1 + rng.Int64N(5)) * unit}
+			list = list.With(RangeTombstone{Range: span, Index: id.Index(rng.Uint64() >> rng.IntN(64)), NoStart: rng.IntN(200) == 0})
 		}
-		first := rng.Int64N(120) - 60
-		last := first + rng.Int64N(30)
+		first := (rng.Int64N(420) - 210) * unit
+		last := first + rng.Int64N(30)*unit
 		if got, err := parseOverlapping(list.Append(nil), first, last); err != nil || !slices.Equal(got, list.Overlapping(first, last)) {
 			t.Fatalf("%v from %d to %d: got %v, %v", list, first, last, got, err)
 		}

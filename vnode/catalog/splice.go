@@ -26,17 +26,10 @@ func SpliceTombstone(dst, record []byte, e RangeTombstone, oldest int64) ([]byte
 		return dst, false
 	}
 
-	later := record[1:] // the tombstones that follow e
-	for len(later) > 0 {
-		d := unpack.Checked(later)
-		from, to := d.Varint(), d.Varint()
-		if from >= e.To {
-			break
-		}
-		if to > e.From || to <= oldest {
-			return dst, false
-		}
-		later = skipVarints(d.Rest()[tombstoneVersionBytes:], 1)
+	later := skipEnded(record[1:], e.From)
+	from, _ := binary.Varint(later)
+	if endOf(record[1:]) <= oldest || len(later) > 0 && from < e.To {
+		return dst, false
 	}
 
 	dst = append(dst, record[:len(record)-len(later)]...)
@@ -67,12 +60,50 @@ func SpliceHold(dst, record []byte, x Hold, maxHeld, maxFinal int) ([]byte, bool
 	return append(x.append(dst), final...), true
 }
 
+// skipEnded returns the encoded tombstones of list that end after the timestamp ts. None may have NoStart.
+// Skipping a tombstone costs less than decoding its end, so it first advances in long strides.
+func skipEnded(list []byte, ts int64) []byte {
+	for _, stride := range [...]int{16, 1} {
+		for {
+			last := skipTombstones(list, stride-1)
+			if len(last) == 0 || endOf(last) > ts {
+				break
+			}
+			list = skipTombstones(last, 1)
+		}
+	}
+	return list
+}
+
+// endOf returns RangeTombstone.To of the first of some encoded tombstones.
+func endOf(list []byte) int64 {
+	to, _ := binary.Varint(skipVarints(list, 1))
+	return to
+}
+
+// skipTombstones returns what follows the first n encoded tombstones of list, which may have fewer.
+func skipTombstones(list []byte, n int) []byte {
+	for ; n > 0 && len(list) > 0; n-- {
+		list = skipVarints(skipVarints(list, 2)[tombstoneVersionBytes:], 1)
+	}
+	return list
+}
+
 // skipVarints returns what follows the first n varints of b. Only the last byte of a varint lacks the high bit.
 func skipVarints(b []byte, n int) []byte {
 	const highBits = 0x8080808080808080
-	for ; n > 8; b = b[8:] {
-		n -= bits.OnesCount64(^binary.LittleEndian.Uint64(b) & highBits)
+	for ; n > 0 && len(b) >= 8; b = b[8:] {
+		ends := ^binary.LittleEndian.Uint64(b) & highBits
+		if found := bits.OnesCount64(ends); found < n {
+			n -= found
+			continue
+		}
+		for range n - 1 {
+			ends &= ends - 1
+		}
+		return b[bits.TrailingZeros64(ends)/8+1:]
 	}
+
 	for ; n > 0; b = b[1:] {
 		if b[0] < 0x80 {
 			n--
