@@ -70,6 +70,15 @@ func testChartOfQuery(t *testing.T, c *programs.Cluster, p tab) {
 	p.press("Chart")
 	p.expect(".u-legend", "auto load", "manual load")
 	p.captureSizes("query-chart-states")
+
+	// The legend must not put the last value of a series that has ended at the time of the others.
+	p.run(`SELECT CAST('2026-03-01' AS TIMESTAMP) AS ts, 'old' AS meter, 982 AS m3
+		UNION ALL SELECT CAST('2026-03-09' AS TIMESTAMP), 'new', 2298`)
+	p.expect(".result", "2 rows")
+	p.press("Chart")
+	p.expect(".u-legend", "2026-03-09 00:00:00", "982 (at 2026-03-01 00:00:00)")
+	expect.Equal(t, strings.Count(p.text(".u-legend"), "(at "), 1, "values of another time")
+	p.captureSizes("query-chart-ended")
 }
 
 func testLimitDialog(t *testing.T, c *programs.Cluster, p tab) {

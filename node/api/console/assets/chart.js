@@ -66,12 +66,15 @@ export class Chart {
   #configuration(series) {
     const { formatValue, fromZero } = this.#options;
     const axis = { stroke: themeColour('--muted'), grid: { stroke: themeColour('--line'), width: 1 }, ticks: { show: false } };
-    // Without a cursor, the legend shows the newest values.
+    // Without a cursor, the legend shows the newest values. A series without a value at the legend's time shows
+    // its nearest one, and must then name the time of that.
     const legend = (formatter) => (plot, _value, column, index) => {
       const values = plot.data[column] ?? [];
       const i = index ?? values.findLastIndex((v) => v !== undefined);
       if (values[i] == null) return '–';
-      return this.#texts[column - 1]?.get(plot.data[0][i]) ?? formatter(values[i]);
+      const times = plot.data[0];
+      const text = this.#texts[column - 1]?.get(times[i]) ?? formatter(values[i]);
+      return i === (plot.legend.idx ?? times.length - 1) ? text : `${text} (at ${format.time(times[i])})`;
     };
     return {
       width: this.element.clientWidth,
