@@ -13,11 +13,19 @@ const formula = /^[' ]*[=+\-@\t\r]/;
  * Returns the text of the file, and the number of texts that got a leading apostrophe. Numbers never get one.
  * The rule is that of tnode export.
  *
+ * Where numbers have a decimal comma, Excel expects semicolons between the cells, and would put each line into one cell.
+ *
  * @param {Result} result
+ * @param {string} locale of the reader, such as de-DE
  * @returns {{text: string, guarded: number}}
  */
-export function csvFile({ column_meta: columns, data }) {
+export function csvFile({ column_meta: columns, data }, locale) {
+  const hasDecimalComma = (1.5).toLocaleString(locale).includes(',');
+  const delimiter = hasDecimalComma ? ';' : ',';
   let guarded = 0;
+
+  /** @param {unknown} value */
+  const numberField = (value) => (hasDecimalComma ? String(value).replace('.', ',') : String(value));
 
   /** @param {unknown} value */
   function textField(value) {
@@ -29,12 +37,12 @@ export function csvFile({ column_meta: columns, data }) {
     return `"${text.replaceAll('"', '""')}"`;
   }
 
-  const writers = columns.map(([, type]) => (/INT|FLOAT|DOUBLE|DECIMAL/.test(type) ? String : textField));
+  const writers = columns.map(([, type]) => (/INT|FLOAT|DOUBLE|DECIMAL/.test(type) ? numberField : textField));
   const records = [
     columns.map(([name]) => textField(name)),
     ...data.map((row) => row.map((value, i) => (value == null ? '' : writers[i](value)))),
   ];
-  return { text: byteOrderMark + records.map((fields) => `${fields.join(',')}\r\n`).join(''), guarded };
+  return { text: byteOrderMark + records.map((fields) => `${fields.join(delimiter)}\r\n`).join(''), guarded };
 }
 
 /**
@@ -45,7 +53,7 @@ export function csvFile({ column_meta: columns, data }) {
  * @returns {string}
  */
 export function download(result, fileName) {
-  const { text, guarded } = csvFile(result);
+  const { text, guarded } = csvFile(result, navigator.language);
   const link = document.createElement('a');
   link.href = URL.createObjectURL(new Blob([text], { type: 'text/csv' }));
   link.download = fileName;
