@@ -2,6 +2,7 @@ package valuealarm
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -9,22 +10,34 @@ import (
 // This file recognizes a rule that no series can satisfy, because its fields are in different series. A collector causes
 // that if it gives each value a tag of its own, such as the topic of MQTT or the node of OPC UA.
 
+// replacedAfter is the time for which a series with all fields may be silent while those with only some continue.
+// It then counts as replaced, like imported history, or the series from before a collector got a further tag.
+const replacedAfter = 24 * time.Hour
+
 // hasFieldsApart reports whether WHEN can hold in no series, although each field that it reads has a value in some.
-func (p *pass) hasFieldsApart(u *rule) bool {
+// newestAt is the time of the newest row among the series that lack a field.
+func (p *pass) hasFieldsApart(u *rule, newestAt instant) bool {
 	canHold := false
 	present := map[string]bool{}
 	p.reader.eachInScope(map[string]*rule{u.alarm.Name: u}, p.reader.series,
 		func(u *rule, s *series) bool { return !canHold && s.lastRowAt != 0 && !p.isRetired(u, s) },
 		func(u *rule, s *series) {
-			var missing []string
+			var sent, missing []string
 			for _, i := range u.fields {
 				if name := p.reader.inputs[i].Name; s.values[i].IsNull() {
 					missing = append(missing, name)
 				} else {
-					present[name] = true
+					sent = append(sent, name)
 				}
 			}
-			canHold = canHold || !isNever(true, u.condition, missing)
+
+			if !isNever(true, u.condition, missing) {
+				canHold = canHold || newestAt.sub(s.lastRowAt) <= replacedAfter
+				return
+			}
+			for _, name := range sent {
+				present[name] = true
+			}
 		})
 
 	// A field that no series has sent yet may still arrive in the right one.

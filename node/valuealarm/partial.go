@@ -118,7 +118,7 @@ func (p *pass) findBlindSpots(ctx context.Context) (_ map[string]blindSpots, err
 	spots := map[string]blindSpots{}
 	for name, u := range p.rules {
 		tallies := map[cause]tally{clockAhead: ahead[name], tripOverdue: missed[name], fieldMissing: lacking[name]}
-		if lacking[name].count > 0 && p.hasFieldsApart(u) {
+		if lacking[name].count > 0 && p.hasFieldsApart(u, lacking[name].newestAt) {
 			tallies[fieldsApart], tallies[fieldMissing] = lacking[name], tally{}
 		}
 		spots[name] = p.reader.describeBlindSpots(tallies)

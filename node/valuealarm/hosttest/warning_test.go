@@ -160,6 +160,7 @@ func TestTripFromBeforeTheAlarmWarns(t *testing.T) {
 
 func TestFieldsInDifferentSeriesWarn(t *testing.T) {
 	s := startSite(t, 1)
+	s.write(s.ago(72*time.Hour, "pumps,area=a running=true,flow=5")) // from before the collector added the topic
 	s.write("pumps,area=a,topic=running running=true", "pumps,area=a,topic=flow flow=0", "pumps,area=b,topic=flow flow=0")
 	s.create("dry ON plant.pumps WHEN running AND flow < 1")
 	s.create("either ON plant.pumps WHEN NOT running OR flow > 9")
