@@ -91,6 +91,7 @@ type entry struct {
 
 	// Not saved:
 	failures int
+	inTrash  bool // the last failure was errInTrash
 	retryAt  time.Time
 }
 
@@ -207,9 +208,12 @@ func (s *Service) trySend(ctx context.Context, e *entry) bool {
 	}
 
 	// This needs no operator. The leader may be changing, or may run a release that does not know the call.
-	if e.failures == 0 && ctx.Err() == nil {
+	// The trash can delay it for a day, so that cause is logged even after another one.
+	inTrash := errors.Is(err, errInTrash)
+	if (e.failures == 0 || inTrash && !e.inTrash) && ctx.Err() == nil {
 		log.Info("hand-back of a write from before the boot is delayed; it is kept and retried", "err", err)
 	}
+	e.inTrash = inTrash
 	e.retryAt = time.Now().Add(backoff.Delay(e.failures))
 	e.failures++
 	return false
