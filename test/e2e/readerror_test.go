@@ -142,6 +142,8 @@ func TestAdviceKeepsRowsOfLoneMaster(t *testing.T) {
 	_, a, b, _ := startPairWithTable(t)
 	b.Stop()
 	insertRows(t, dial(t, a), 0, 50)
+	// With all of the metadata, b could lead the mnode and replace replicas. The rows would then need tnode salvage.
+	query(t, dial(t, a), "CREATE STABLE d.later (ts TIMESTAMP, n INT) TAGS (k INT)")
 	a.StopWith(syscall.SIGKILL)
 	setLogAside(t, a)
 	a.Start()
