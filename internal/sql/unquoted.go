@@ -5,14 +5,14 @@ package sql
 //
 // A stored stream or alarm may predate that rule. MakeArithmeticExplicit restates it so that it keeps its meaning.
 
-// SpellsDate reports whether b has a form such as 2027-01-07, 7/1/27 or 2027-01.
+// SpellsDate reports whether b has a form such as 2027-01-07, 7/1/27, 2027-01 or 01-2027.
 func SpellsDate(b *Binary) bool {
 	last, ok := datePartOf(b.Y)
 	if !ok || b.Op != OpSub && b.Op != OpDiv {
 		return false
 	}
-	if year, ok := datePartOf(b.X); ok {
-		return isYear(year) && last >= 1 && last <= 12
+	if first, ok := datePartOf(b.X); ok {
+		return isYear(first) && isMonth(last) || isMonth(first) && isYear(last)
 	}
 	start, ok := b.X.(*Binary)
 	if !ok || start.Op != b.Op {
@@ -49,7 +49,8 @@ func datePartOf(e Expr) (n int64, ok bool) {
 	return l.Value.Int, l.Value.Int >= 0 && l.Value.Int <= 9999
 }
 
-func isYear(n int64) bool { return n >= 1970 && n < 2200 }
+func isYear(n int64) bool  { return n >= 1970 && n < 2200 }
+func isMonth(n int64) bool { return n >= 1 && n <= 12 }
 
 // MakeArithmeticExplicit restates each date without quotes in a stored stream. The results and the names of
 // their columns do not change.
