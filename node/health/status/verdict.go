@@ -399,6 +399,9 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	if g.ID != id.Mnode {
 		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2"
 	}
+	if db, _ := v.DatabaseOf(g); db.Options.Replica > 1 { // as after it was created while a host was offline
+		addReplica = "wait for its second replica, which needs another host online; run SHOW TRANSACTIONS for details"
+	}
 	if len(v.EligibleHosts()) < 2 {
 		addReplica = alarm.AddHost
 	}

@@ -80,7 +80,12 @@ func TestCheckSafety(t *testing.T) {
 		{"shrinks", "1", func(q *safetyInput) { q.Databases[0].Options.Replica = 1 }, "is changing"},
 		{"survivor is dropped", "1", func(q *safetyInput) { q.Dnodes[1].Dropping = true }, "is changing"},
 		{"two voters", "2", func(q *safetyInput) { q.lead.Members = q.lead.Members[:2] }, "no majority"},
-		{"one replica", "1", func(q *safetyInput) { q.lead.Members = q.lead.Members[:1] }, "ALTER DATABASE d REPLICA 2"},
+		{"one replica", "1", func(q *safetyInput) {
+			q.lead.Members, q.Groups[0].Members, q.Databases[0].Options.Replica = q.lead.Members[:1], q.Groups[0].Members[:1], 1
+		}, "ALTER DATABASE d REPLICA 2"},
+		{"created while the other host was offline", "1", func(q *safetyInput) {
+			q.lead.Members, q.Groups[0].Members = q.lead.Members[:1], q.Groups[0].Members[:1]
+		}, "wait for its second replica"},
 		{"one replica, in the trash", "1", func(q *safetyInput) {
 			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []meta.TrashedDatabase{{Database: q.Databases[0]}}, nil
 		}, "yes"},
