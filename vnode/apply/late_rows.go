@@ -58,6 +58,10 @@ type lateRows struct {
 // add notes an arrival, which must not be before the earlier ones.
 func (l *lateRows) add(table catalog.ObjectID, arrival Arrival) {
 	list, known := l.tables[table]
+	if len(list) == maxArrivals && list[maxArrivals-1].absorb(arrival) {
+		return
+	}
+
 	if !known && len(l.tables) == maxLateTables {
 		l.forget(arrival.At)
 	}
@@ -71,6 +75,21 @@ func (l *lateRows) add(table catalog.ObjectID, arrival Arrival) {
 		list = mergeClosest(list)
 	}
 	l.tables[table] = list
+}
+
+// absorb merges next into a, if next is of a later statement within a second of a's first one. A backlog of many series
+// has a note for each row, and mergeClosest would take a fifth of its CPU time.
+func (a *Arrival) absorb(next Arrival) bool {
+	if next.At == a.At || next.At-a.first >= hlc.Timestamp(time.Second) {
+		return false
+	}
+	a.At, a.Span = next.At, hull(a.Span, next.Span)
+	return true
+}
+
+// hull returns the smallest range that contains a and b.
+func hull(a, b block.Range) block.Range {
+	return block.Range{From: min(a.From, b.From), To: max(a.To, b.To)}
 }
 
 // mergeClosest merges the two neighbours that together cover the least time in proportion to their age. A reader that asks
@@ -89,8 +108,7 @@ func mergeClosest(list []Arrival) []Arrival {
 	}
 
 	list[best+1].first = list[best].first
-	older, newer := list[best].Span, &list[best+1].Span
-	*newer = block.Range{From: min(older.From, newer.From), To: max(older.To, newer.To)}
+	list[best+1].Span = hull(list[best].Span, list[best+1].Span)
 	return slices.Delete(list, best, best+1)
 }
 

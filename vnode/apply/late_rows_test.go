@@ -32,6 +32,30 @@ func TestNotesOfSteadySender(t *testing.T) {
 	}
 }
 
+// A backlog arrives with 50 rows a second. A reader must get each row since its last visit, and few earlier ones.
+func TestNotesOfBacklog(t *testing.T) {
+	const step, rowsPerSecond = hlc.Timestamp(20 * time.Millisecond), 50
+	var l lateRows
+	for row := int64(1); row <= 600*rowsPerSecond; row++ {
+		l.add(1, Arrival{At: hlc.Timestamp(row) * step, Span: block.Range{From: row, To: row + 1}})
+		for _, age := range []int64{1, 2 * rowsPerSecond, 30 * rowsPerSecond} {
+			seen := max(row-age, 0)
+			notes := l.since(1, hlc.Timestamp(seen)*step)
+			covered := notes[0].Span
+			for _, n := range notes[1:] {
+				if n.Span.From != covered.To {
+					t.Fatalf("after row %d, the notes have a gap: %v", row, notes)
+				}
+				covered.To = n.Span.To
+			}
+
+			if covered.From > seen+1 || covered.To != row+1 || row-covered.From > 5*max(age, rowsPerSecond) {
+				t.Fatalf("after row %d, a reader that has seen row %d gets %v", row, seen, covered)
+			}
+		}
+	}
+}
+
 func TestNotesAreBounded(t *testing.T) {
 	var l lateRows
 	for table := range catalog.ObjectID(maxLateTables) {
