@@ -140,8 +140,7 @@ func (s *system) checkExact(statement string, want []float64) {
 // forceMerge makes VictoriaMetrics merge all its files.
 func (s *system) forceMerge() {
 	s.flush()
-	_, err := s.fetch("/internal/force_merge")
-	s.must(err)
+	s.trigger("/internal/force_merge")
 	s.settle()
 	s.flush()
 }

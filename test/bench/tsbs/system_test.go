@@ -157,6 +157,14 @@ func (s *system) fetch(path string) ([]byte, error) {
 	return c.body.Bytes(), err
 }
 
+// trigger sends a POST with an empty body.
+func (s *system) trigger(path string) {
+	c := conn{address: s.address}
+	defer c.close()
+	_, err := c.post(path, []byte{})
+	s.must(err)
+}
+
 // requests encodes the rows [from, to) in batches. Callers do this before they start a clock.
 func (s *system) requests(d *dataset, from, to, batchRows int) (bodies [][]byte) {
 	var b []byte
@@ -219,8 +227,7 @@ func (s *system) load(d *dataset) (rowsPerSecond float64) {
 // settle makes all rows visible, and waits up to ten seconds for flushes and merges to finish.
 func (s *system) settle() {
 	if s.name == victoriaName {
-		_, err := s.fetch("/internal/force_flush")
-		s.must(err)
+		s.trigger("/internal/force_flush")
 	}
 	if s.name == questDBName {
 		s.awaitWALApplied()
