@@ -24,7 +24,8 @@ import (
 
 // TestUpgrade replaces the packages of the previous release on one machine after another, and then reboots each, under a write load.
 // The site is the README's, with MQTT, the stream of the guide, 400 collectors, an active alarm, a full series of backups and
-// a triangle of pipes. No client is touched, no backup may expire early, and no false alert may be sent.
+// a triangle of pipes, one of which copies the accounts. No client is touched, no backup may expire early, and no false alert
+// may be sent.
 // A modified configuration file must be kept although the new package ships a different one.
 func TestUpgrade(t *testing.T) {
 	const guide = "guides/operate/upgrade.md"
@@ -91,6 +92,7 @@ func TestUpgrade(t *testing.T) {
 	l.Check()
 	fleet.checkRows()
 	b.awaitOutput(rig.A, "tnode pipe check --sink-password-file root.txt && echo confirmed", "confirmed")
+	b.checkCopiedAccounts()
 	b.checkMails("cleared: full gate=0")
 
 	for name, file := range configs {
@@ -120,7 +122,21 @@ func (b *machines) startOffice() {
 	}
 	b.sh(rig.A, writeFile("office.crt", b.sh(office, "cat /etc/tnode/ca.crt")))
 	b.sh(rig.A, "tnode pipe start -f a.example.com --ca /etc/tnode/ca.crt -t w.example.com --sink-ca office.crt "+
-		"-i office --password-file root.txt")
+		"-i office --users --password-file root.txt")
+}
+
+// checkCopiedAccounts checks that both clusters have the accounts of all gateways, and that the upgraded pipe carries a removal.
+// The gateways must have stopped.
+func (b *machines) checkCopiedAccounts() {
+	b.t.Helper()
+	awaitCount := func(want int) {
+		for _, name := range []string{rig.A, office} {
+			b.awaitOutput(name, `echo "accounts=$(tnode sql --format csv -s 'SHOW USERS' | grep -c ^gate)."`, fmt.Sprintf("accounts=%d.", want))
+		}
+	}
+	awaitCount(gatewayCount)
+	b.sh(rig.A, "tnode sql -s 'DROP USER gate7'")
+	awaitCount(gatewayCount - 1)
 }
 
 // onDepot precedes a command for the third cluster, which also runs on the office's machine.
