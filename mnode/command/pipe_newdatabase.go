@@ -59,13 +59,14 @@ func (c AcceptDatabase) accept(v *meta.View) meta.Result {
 
 // mergeNewDatabases accepts the databases that c names, or all present ones if c sets 'sink.merge'. That option stays
 // on the pipe, but does not cover the databases that appear later.
-func (c AlterPipe) mergeNewDatabases(v *meta.View) {
+func (c AlterPipe) mergeNewDatabases(v *meta.View, now time.Time) {
 	i, _ := v.PipeIndex(c.Name)
 	p := &v.Pipes[i]
 	mergesAll := c.Change.Merge != nil && *c.Change.Merge
 	for _, db := range v.Databases {
 		if db.IsNewTo(*p) && (mergesAll || slices.Contains(c.Change.Databases, db.Name)) {
 			AcceptDatabase{db.Name, db.Created, p.Number}.accept(v)
+			p.Join(db.Name, now)
 			p.Starts++ // a refused stream would wait for a minute
 		}
 	}

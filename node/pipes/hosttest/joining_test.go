@@ -9,6 +9,29 @@ import (
 	"time"
 )
 
+// A database is held back because the sink has its own. The source removes rows and a table before an operator merges it.
+func TestMergeHoldsBackEarlierRemoval(t *testing.T) {
+	t.Parallel()
+	source, sink := twoSites(t)
+	source.Run(t, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+sink.HTTP+"')")
+	for v, s := range []*site{sink, source} {
+		s.Run(t, "CREATE DATABASE pay VGROUPS 1")
+		for _, table := range []string{"pay.emptied", "pay.gone", "pay.other"} {
+			s.Run(t, "CREATE TABLE "+table+" (ts TIMESTAMP, v INT)", fmt.Sprintf("INSERT INTO %s VALUES (NOW - %dd, %d)", table, v, v+1))
+		}
+	}
+	source.AwaitRows(t, "SHOW PIPES", "note=.*is newer than the pipe.*")
+	source.Run(t, "DELETE FROM pay.emptied", "DROP TABLE pay.gone")
+	time.Sleep(5 * time.Millisecond) // the time of a statement is exact to a millisecond
+
+	source.Run(t, "ALTER PIPE p ADD DATABASE pay")
+	sink.AwaitRows(t, "SELECT SUM(v) AS total FROM pay.other", "total=3")
+	for _, table := range []string{"pay.emptied", "pay.gone"} {
+		sink.Show(t, "SELECT SUM(v) AS total FROM "+table).Want(t, 1, "total=1")
+	}
+	source.AwaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED", "description=.*before this pipe joined.*")
+}
+
 // A source with a pipe removes something, and later gets a pipe to a cluster with its own table of that name.
 func TestNewPipeHoldsBackEarlierRemoval(t *testing.T) {
 	t.Parallel()
