@@ -18,6 +18,8 @@ import (
 
 func (s *fakeShard) CommitNoOp(context.Context) error { return errors.ErrUnsupported }
 
+var pumpToken = meta.Token{TokenOwner: meta.TokenOwner{User: "pump"}, TokenID: meta.TokenID{Expires: 1 << 40, Nonce: 1}}
+
 // prohibitions each forbid the user pump to write to the database demo as before.
 func prohibitions(t *testing.T) map[string]command.Command {
 	hash, err := meta.HashPassword("another-Pass-1")
@@ -28,6 +30,7 @@ func prohibitions(t *testing.T) map[string]command.Command {
 		"drop user":     command.DropUser{Name: "pump"},
 		"password":      command.AlterUser{Name: "pump", Hash: hash},
 		"disable":       command.AlterUser{Name: "pump", Account: command.Account{Enable: new(false)}, EndTokens: true},
+		"log out":       command.LogOut{Token: pumpToken},
 		"revoke":        command.RevokeRights{User: "pump", Grant: meta.Grant{Database: "demo", Write: true}},
 		"read-only":     command.SetReadOnly{Database: "demo", On: true},
 		"degrade":       command.SetDegrade{Database: "demo", After: time.Hour},
@@ -150,10 +153,10 @@ func TestStaleHostCannotForwardForbiddenWrite(t *testing.T) {
 		}
 		stale := c.View()
 		time.AfterFunc(time.Second, func() { tc.setCut(addrA, addrC, false) })
-		if _, err := c.Forward(rpc.WithWriter(t.Context(), stale, "pump"), g, "toy.write", []byte("forbidden")); !errors.Is(err, errProhibited) {
+		if _, err := c.Forward(rpc.WithWriter(t.Context(), stale, "pump", pumpToken), g, "toy.write", []byte("forbidden")); !errors.Is(err, errProhibited) {
 			t.Errorf("got %v and the rows %q, want %v", err, rows(b, g), errProhibited)
 		}
-		_, err := c.Forward(rpc.WithWriter(t.Context(), stale, "root"), g, "toy.write", []byte("another user"))
+		_, err := c.Forward(rpc.WithWriter(t.Context(), stale, "root", meta.Token{}), g, "toy.write", []byte("another user"))
 		if _, forAll := rule.(command.SetReadOnly); forAll != (err != nil) {
 			t.Errorf("write of another user: got %v", err)
 		}
@@ -208,7 +211,7 @@ func TestAccountCannotFillTheCallsToALeader(t *testing.T) {
 			return []byte(rpc.WriterOf(ctx)), nil
 		})
 		send := func(user string) ([]byte, error) {
-			return a.tryAuthorized(rpc.WithWriter(t.Context(), a.View(), user), b.Self(), 0, "toy.hold", nil)
+			return a.tryAuthorized(rpc.WithWriter(t.Context(), a.View(), user, meta.Token{}), b.Self(), 0, "toy.hold", nil)
 		}
 		for range 1000 {
 			go send("greedy")

@@ -111,7 +111,7 @@ func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string
 	}
 
 	s.Database = database
-	ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User)
+	ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User, s.TokenID)
 	ctx, cancel := context.WithTimeoutCause(ctx, w.maxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	leave, err := access.Enter(ctx, w.statements, s, InsertCost(bytes), "statements (statementMemory)")

@@ -90,7 +90,7 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return err
 	case *sql.AlterUser:
 		if s.Login == nil { // root on the Unix socket must succeed even while a thief keeps changing root's password
-			ctx = rpc.WithWriter(ctx, e.cluster.View(), s.Account())
+			ctx = rpc.WithWriter(ctx, e.cluster.View(), s.Account(), s.TokenID)
 		}
 		return access.WithGate(ctx, e.hashing, s, "account changes", func() error {
 			return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account))

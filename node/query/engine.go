@@ -245,7 +245,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if properties.Effect != sql.ReadsOnly {
 		// A change must not be based on stale rows, whatever the client prefers.
 		ctx = rpc.WithStaleRead(ctx, nil)
-		waitCtx = rpc.WithWriter(rpc.WithStaleRead(waitCtx, nil), view, s.User)
+		waitCtx = rpc.WithWriter(rpc.WithStaleRead(waitCtx, nil), view, s.User, s.TokenID)
 	}
 	e.config.DateMetadata(ctx)
 

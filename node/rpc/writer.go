@@ -11,8 +11,9 @@ import (
 
 // A Writer is the client of a write, with the View in which its request was authorized.
 type Writer struct {
-	User string
-	View *meta.View
+	User  string
+	Token meta.Token // zero if the client has not logged in with one
+	View  *meta.View
 }
 
 type (
@@ -22,8 +23,8 @@ type (
 
 // WithWriter marks the requests that Host.Forward sends with the returned context as writes of a user.
 // v must not be newer than the View that authorizes them.
-func WithWriter(ctx context.Context, v *meta.View, user string) context.Context {
-	return context.WithValue(ctx, writerKey{}, Writer{user, v})
+func WithWriter(ctx context.Context, v *meta.View, user string, token meta.Token) context.Context {
+	return context.WithValue(ctx, writerKey{}, Writer{user, token, v})
 }
 
 // LocalWriter returns the arguments of WithWriter, if it was called on this host.

@@ -420,7 +420,7 @@ func (s *Service) refresh(ctx context.Context) (*meta.View, error) {
 
 // exec changes the metadata on behalf of a statement.
 func (s *Service) exec(ctx context.Context, c query.Call, change command.Command) error {
-	ctx, cancel := s.Engine.WithMaxWait(rpc.WithWriter(ctx, c.View, c.Session.User))
+	ctx, cancel := s.Engine.WithMaxWait(rpc.WithWriter(ctx, c.View, c.Session.User, c.Session.TokenID))
 	defer cancel()
 	return s.Host.Exec(ctx, change)
 }

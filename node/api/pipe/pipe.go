@@ -367,7 +367,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 
 // deliver authorizes one batch of a stream and applies it.
 func (h *handler) deliver(ctx context.Context, s access.Session, body []byte, wireBytes int) (any, error) {
-	ctx = rpc.WithWriter(ctx, h.host.View(), s.User)
+	ctx = rpc.WithWriter(ctx, h.host.View(), s.User, s.TokenID)
 	r, err := replication.DecodeDeliveryRequest(body)
 	if err == nil {
 		err = h.checkReplicate(ctx, s, r.Database, r.NoRemovals)

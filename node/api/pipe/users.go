@@ -24,7 +24,7 @@ const heldPasswordAdvice = "user %s has a new password at the source, but the ol
 // importUsers merges the accounts of a source into those of this cluster, and returns how many have changed.
 // An account that fails does not keep the removals of the others from taking effect.
 func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte, _ int) (any, error) {
-	ctx = rpc.WithWriter(ctx, h.host.View(), s.User) // a long import ends with the account's password or rights
+	ctx = rpc.WithWriter(ctx, h.host.View(), s.User, s.TokenID) // a long import ends with the account's password or rights
 	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}

@@ -52,7 +52,7 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 
 // runUndrop runs UNDROP or PURGE. It merges the rows if the object cannot simply leave the trash.
 func (svc *Service) runUndrop(ctx context.Context, c query.Call, u *sql.UndropOrPurge) (*query.Result, error) {
-	ctx = rpc.WithWriter(ctx, c.View, c.Session.User)
+	ctx = rpc.WithWriter(ctx, c.View, c.Session.User, c.Session.TokenID)
 	var err error
 	if copiesTable := u.As != "" && u.Object.Name != ""; !copiesTable {
 		waitCtx, cancel := svc.Engine.WithSchemaWait(ctx)
