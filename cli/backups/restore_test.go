@@ -188,6 +188,21 @@ func TestRestoreAsIsNotReplicated(t *testing.T) {
 	}
 }
 
+// No collector writes to a copy, so it must not raise NO_DATA.
+func TestRestoreAsExpectsNoRows(t *testing.T) {
+	h := startHost(t)
+	h.exec("ALTER DATABASE d MAX_SILENCE 15m")
+	dir := h.save("")
+	h.exec("DROP DATABASE d")
+	for name, want := range map[string]bool{"d": true, "e": false} {
+		h.restore(dir, Selection{As: name})
+		definition := fmt.Sprint(programs.Query(t, h.client, "SHOW CREATE DATABASE "+name).Data)
+		if got := strings.Contains(definition, "MAX_SILENCE"); got != want {
+			t.Errorf("%s has MAX_SILENCE: %t, want %t", definition, got, want)
+		}
+	}
+}
+
 func TestRestoreSelectsTablesAndTimes(t *testing.T) {
 	h := startHost(t)
 	h.exec("INSERT INTO d.p1 VALUES ('2026-01-02T11:59:59.999999Z', 20) ('2026-01-03T11:59:59.999999Z', 30)")

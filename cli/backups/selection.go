@@ -90,9 +90,11 @@ func (sel *Selection) target(s backup.Shard) (*sql.CreateDatabase, error) {
 	if !ok {
 		return nil, fmt.Errorf("options of database %s: %w", s.Database, backup.ErrCorrupt)
 	}
-	// A copy under another name is for this cluster only. Pipes must not ship it.
+	// Pipes must not ship a copy under another name, and no collector writes to it.
 	q.Name = cmp.Or(sel.As, s.Database)
-	q.NoReplicate = q.NoReplicate || q.Name != s.Database
+	if q.Name != s.Database {
+		q.NoReplicate, q.MaxSilence = true, 0
+	}
 	if sel.Replica != 0 && !q.HasOption("replica") {
 		q.Given = append(q.Given, sql.Setting{Option: "replica", Ints: []int64{int64(sel.Replica)}})
 	}
