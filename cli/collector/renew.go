@@ -30,9 +30,13 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
-	present, err := presentRate(ctx, c, f.outputs)
+	present, offline, err := presentRate(ctx, c, f.outputs)
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
+	}
+	if rate == 0 && offline != "" {
+		return fmt.Errorf("cannot renew %s: %s is offline, so the collector's rate is unknown: "+
+			"repeat this command a minute after it is back, or give --rate", path, offline)
 	}
 
 	f.outputs.Rate = min(cmp.Or(rate, f.outputs.rateFor(present)), f.outputs.highestRate())
@@ -89,45 +93,54 @@ func overwrite(path string, before []byte, after string) error {
 	return nil
 }
 
-// presentRate returns the rows a second of the busiest sender that logs in as o does. It returns an
-// error if the cluster could not serve the new outputs.
-func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest float64, _ error) {
+// presentRate returns the rows a second of the busiest sender that logs in as o does. offline names a data host
+// whose share of them is missing, if any. It returns an error if the cluster could not serve the new outputs.
+func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest float64, offline string, _ error) {
 	users, err := c.Query(ctx, "SHOW USERS") // also selects a host that responds
 	if err != nil {
-		return 0, fmt.Errorf("list accounts: %w", err)
+		return 0, "", fmt.Errorf("list accounts: %w", err)
 	}
 	if len(rowsOf(users, o.Account)) == 0 {
-		return 0, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
+		return 0, "", fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
 	}
 
 	// An older host would make the new output drop its batch when a login is refused.
 	status, err := c.Status(ctx, c.EndPoint())
 	if err != nil {
-		return 0, fmt.Errorf("list hosts: %w", err)
+		return 0, "", fmt.Errorf("list hosts: %w", err)
 	}
 	if status.Level < int(level.Seventh) {
-		return 0, fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
+		return 0, "", fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
 			status.Level, level.Seventh)
+	}
+	for _, m := range status.Machines {
+		if m.Dnode != 0 && m.State == "offline" {
+			offline = m.Name
+		}
 	}
 
 	senders, err := c.Query(ctx, "SHOW SENDERS")
 	if err != nil {
-		return 0, fmt.Errorf("list senders: %w", err)
+		return 0, "", fmt.Errorf("list senders: %w", err)
 	}
 	for _, sender := range rowsOf(senders, o.Account) {
 		rate, err := strconv.ParseFloat(sender["rows_per_second"], 64)
 		if err != nil {
-			return 0, fmt.Errorf("list senders: %w", err)
+			return 0, "", fmt.Errorf("list senders: %w", err)
 		}
 		busiest = max(busiest, rate)
 	}
-	return busiest, nil
+	return busiest, offline, nil
 }
 
 func (f telegrafFile) advise(log io.Writer, present float64) {
 	fmt.Fprintf(log, "While a host is dead, it keeps up with %d metrics a second, or %d with over 15 fields. "+
 		"Collector %s sends %.0f now.\n",
 		f.outputs.Rate, f.outputs.WideRate(), f.outputs.Account, present)
+	if present > float64(f.outputs.Rate) {
+		fmt.Fprintln(log, "That ceiling is too low: the collector would lose values. "+
+			"Raise --rate, or divide its inputs among several collectors.")
+	}
 	if present > float64(f.outputs.WideRate()) {
 		fmt.Fprintf(log, "If most of those have over 15 fields, repeat this command with --rate %d.\n",
 			min(f.outputs.rateFor(wideShare*present), f.outputs.highestRate()))

@@ -97,6 +97,18 @@ func TestCollectorRate(t *testing.T) {
 	agent.await(a, "/write?db=plant", "pumps flow=1", http.StatusServiceUnavailable, "Forbidden")
 	agent.await(a, "/api/v2/write?bucket=plant", "pumps flow=1", http.StatusForbidden, "")
 
+	// The rates of a dead host are missing. The doctor reports the others, and a renewal does not guess.
+	b.Stop()
+	awaitCell(t, c, "SHOW DNODES", "status", "offline")
+	query(t, c, "GRANT INSERT ON plant.* TO line2")
+	agent.await(a, "/api/v2/write?bucket=plant", lines.String(), http.StatusNoContent, "")
+	_, findings = runTnode(t, "doctor", "--json", "-c", a.Conf)
+	checkContains(t, findings, "collector line2 at 127.0.0.1 would lose values")
+	if code, out := runTnode(t, "collector", "renew", "-c", a.Conf, file); code == 0 || !strings.Contains(out, "dnode 2 is offline") {
+		t.Errorf("a renewal without a rate: got exit code %d: %s", code, out)
+	}
+	checkContains(t, renew("--rate", "100"), "has new outputs", "ceiling is too low")
+
 	query(t, c, "DROP USER line2")
 	if code, out := runTnode(t, "collector", "renew", "-c", a.Conf, file); code == 0 || !strings.Contains(out, "no account line2") {
 		t.Errorf("the file of another cluster: got exit code %d: %s", code, out)
