@@ -90,7 +90,7 @@ func (sel *Selection) target(s backup.Shard) (*sql.CreateDatabase, error) {
 	if !ok {
 		return nil, fmt.Errorf("options of database %s: %w", s.Database, backup.ErrCorrupt)
 	}
-	// Pipes must not ship a copy under another name, and no collector writes to it.
+	// Pipes must not ship a copy under another name. It must not raise NO_DATA either, because collectors write to the original.
 	q.Name = cmp.Or(sel.As, s.Database)
 	if q.Name != s.Database {
 		q.NoReplicate, q.MaxSilence = true, 0

@@ -138,7 +138,7 @@ func (f telegrafFile) advise(log io.Writer, present float64) {
 		"Collector %s sends %.0f now.\n",
 		f.outputs.Rate, f.outputs.WideRate(), f.outputs.Account, present)
 	if present > float64(f.outputs.Rate) {
-		fmt.Fprintln(log, "That ceiling is too low: the collector would lose values. "+
+		fmt.Fprintln(log, "The file's ceiling is too low: the collector would lose values while a host is dead. "+
 			"Raise --rate, or divide its inputs among several collectors.")
 	}
 	if present > float64(f.outputs.WideRate()) {

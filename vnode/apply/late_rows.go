@@ -77,8 +77,8 @@ func (l *lateRows) add(table catalog.ObjectID, arrival Arrival) {
 	l.tables[table] = list
 }
 
-// absorb merges next into a, if next is of a later statement within a second of a's first one. A backlog of many series
-// has a note for each row, and mergeClosest would take a fifth of its CPU time.
+// absorb merges next into a, and reports whether it has. It does so if next comes from a later statement, within a second
+// of a's first one. A backlog of many series has a note for each row, and this is much cheaper than mergeClosest.
 func (a *Arrival) absorb(next Arrival) bool {
 	if next.At == a.At || next.At-a.first >= hlc.Timestamp(time.Second) {
 		return false
