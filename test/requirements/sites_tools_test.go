@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -68,11 +69,7 @@ func TestSiteTools(t *testing.T) {
 
 	afterDrill := func(t *testing.T) {
 		c.awaitPrimary(t, "b")
-		for _, show := range []string{"SHOW DATABASES", "SHOW DROPPED DATABASES"} {
-			if rows := fmt.Sprint(programs.Query(t, c.Client, show).Data); strings.Contains(rows, "drill_") {
-				t.Errorf("%s: %s", show, rows)
-			}
-		}
+		checkNoDrillDatabase(t, c.Client)
 	}
 	step(t, "drill", func(t *testing.T) {
 		out := tnode(t, 0, "drill --max-stall 1m"+hosts, "total time", "ms to site a", "ms to site b", "longest stall")
@@ -193,6 +190,17 @@ func watchTnode(t *testing.T, args string, react func(line string, tool *os.Proc
 	return cmd.ProcessState.ExitCode(), out
 }
 
+// checkNoDrillDatabase fails if a drill has left its database behind, even in the trash.
+// The status cannot tell: an intermittent alarm names a database for a while after its drop.
+func checkNoDrillDatabase(t *testing.T, c *client.Client) {
+	t.Helper()
+	for _, show := range []string{"SHOW DATABASES", "SHOW DROPPED DATABASES"} {
+		if rows := fmt.Sprint(programs.Query(t, c, show).Data); strings.Contains(rows, "drill_") {
+			t.Errorf("%s: %s", show, rows)
+		}
+	}
+}
+
 func TestDrillOnPair(t *testing.T) {
 	t.Parallel()
 	c := testhost.StartPair(t)
@@ -201,9 +209,9 @@ func TestDrillOnPair(t *testing.T) {
 	drill := "drill --max-stall 1m" + host
 	checkClean := func(passed bool) {
 		t.Helper()
-		out := tnode(t, 0, "status"+host) + fmt.Sprint(programs.Query(t, c.Client, "SHOW DROPPED DATABASES").Data)
-		if strings.Contains(out, "drained") || strings.Contains(out, "drill_") || strings.Contains(out, "drill passed") != passed {
-			t.Errorf("want no drain, no database, and passed = %v:\n%s", passed, out)
+		checkNoDrillDatabase(t, c.Client)
+		if out := tnode(t, 0, "status"+host); strings.Contains(out, "drained") || strings.Contains(out, "drill passed") != passed {
+			t.Errorf("want no drain, and passed = %v:\n%s", passed, out)
 		}
 	}
 
