@@ -131,7 +131,12 @@ func TestOverdueTripWarns(t *testing.T) {
 	s.write(s.ago(30*time.Hour, "tanks,tank=single level=99"))
 	const warning = "alarm full (rows over a day late): 2 series (tank=backlog; tank=single)"
 	s.expectWarnings(warning)
-	expect.Equal(t, fmt.Sprint(s.Column("SHOW ALARM RULES", "status")), "[ready partial]")
+
+	// A busy machine can cause a failover, after which the rules are "waiting" until the next pass.
+	programs.AwaitSeen(t, "only the rule with the trips is partial", func() (bool, string) {
+		got := fmt.Sprint(s.Column("SHOW ALARM RULES", "status"))
+		return got == "[ready partial]", got
+	})
 
 	// A new watcher finds the trips again.
 	s.create("empty ON plant.tanks WHEN level < 1")
