@@ -191,7 +191,7 @@ func watchTnode(t *testing.T, args string, react func(line string, tool *os.Proc
 }
 
 // checkNoDrillDatabase fails if a drill has left its database behind, even in the trash.
-// The status cannot tell: an intermittent alarm names a database for a while after its drop.
+// It does not read the status, where an intermittent alarm can name a database after its drop.
 func checkNoDrillDatabase(t *testing.T, c *client.Client) {
 	t.Helper()
 	for _, show := range []string{"SHOW DATABASES", "SHOW DROPPED DATABASES"} {
