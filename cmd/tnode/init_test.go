@@ -168,7 +168,7 @@ func TestInitPrompts(t *testing.T) {
 
 // A backup has the answers, so a rebuild under other names asks nothing.
 func TestRebuildDoesNotPrompt(t *testing.T) {
-	t.Parallel()
+	// Not parallel: the child process could inherit the lock on the backup directory of another test.
 	h, _ := startWithTLS(t)
 	key, dir := newRecoveryKey(t, h), filepath.Join(t.TempDir(), "backup")
 	mustRunTnode(t, "backup", "-c", h.Conf, dir)

@@ -330,7 +330,7 @@ func runBackupJob(t *testing.T, conn *net.UnixConn) {
 }
 
 func TestRebuildHasTheNewestCA(t *testing.T) {
-	t.Parallel()
+	// Not parallel: a job's process could inherit the lock on the backup directory of another test.
 	h, stolen := startWithTLS(t)
 	serveBackupJobs(t, h)
 	key, dir := newRecoveryKey(t, h), t.TempDir()

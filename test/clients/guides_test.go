@@ -31,7 +31,7 @@ func readText(t testing.TB, path string) string {
 // writeScript writes a file that its owner may execute.
 func writeScript(t testing.TB, path, text string) {
 	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+	if err := programs.WriteExecutable(path, []byte(text)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -18,7 +18,7 @@ func TestAlertCommand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	command, output := filepath.Join(dir, "notify"), filepath.Join(dir, "alerts")
-	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT; $ALERT_SUBJECT\" >>"+output+"\n"), 0o755); err != nil {
+	if err := programs.WriteExecutable(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT; $ALERT_SUBJECT\" >>"+output+"\n")); err != nil {
 		t.Fatal(err)
 	}
 	hasLine := func(line string) bool {

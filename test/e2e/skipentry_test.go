@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // changeLog appends the entries that change returns to a vgroup's log on a stopped host.
@@ -29,7 +30,7 @@ func changeLog(t *testing.T, p *process, vgroup string, change func(*wal.Log, wa
 			err = log.Append([]wal.Op{{Group: g.Group, Entries: change(log, g)}})
 		}
 	}
-	if err := errors.Join(err, log.Flush(), log.Sync(), log.Close()); err != nil {
+	if err := errors.Join(err, log.Flush(), log.Sync(), log.Close(), programs.AwaitReleased(data)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -136,7 +135,7 @@ const smallHostBytes = 2 << 30
 func limitMemory(t *testing.T, h *process) {
 	h.BinDir = t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", smallHostBytes>>10, programs.Path("tnode"))
-	if err := os.WriteFile(filepath.Join(h.BinDir, "tnode"), []byte(script), 0o700); err != nil {
+	if err := programs.WriteExecutable(filepath.Join(h.BinDir, "tnode"), []byte(script)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -3,7 +3,6 @@ package packages
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
@@ -26,7 +26,7 @@ func TestEmulatedArbitrators(t *testing.T) {
 			bin := unpack(t, artifact(t, "*-linux-"+runtime.GOARCH+".tar.gz"))
 			foreign := unpack(t, artifact(t, "*-linux-"+arch+".tar.gz"))
 			wrapper := fmt.Sprintf("#!/bin/sh\nexec %s %s/tarbitrator \"$@\"\n", emulator, foreign)
-			if err := os.WriteFile(filepath.Join(bin, "tarbitrator"), []byte(wrapper), 0o755); err != nil {
+			if err := programs.WriteExecutable(filepath.Join(bin, "tarbitrator"), []byte(wrapper)); err != nil {
 				t.Fatal(err)
 			}
 			if version := shLocal(t, bin+"/tarbitrator version"); !strings.Contains(version, "linux/"+arch) {

@@ -147,9 +147,10 @@ func recoverEither(t *testing.T, stopped, running *site, words ...string) (*site
 // startDecided starts a host in the state that an interrupted tnode recover on another host leaves.
 func (s *site) startDecided(t *testing.T) {
 	t.Helper()
-	r, err := record.Open(filepath.Join(s.Dir, "data"))
+	data := filepath.Join(s.Dir, "data")
+	r, err := record.Open(data)
 	if err == nil {
-		err = errors.Join(r.BeginRecovery(record.Recovery{Survivors: []id.Host{4, 3}}), r.Close())
+		err = errors.Join(r.BeginRecovery(record.Recovery{Survivors: []id.Host{4, 3}}), r.Close(), programs.AwaitReleased(data))
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + int(ports.Add(2)%20_000)
-		if reserve(t, port) && isFree(port) && isFree(port+1) {
+		if reserve(t, port) && isFree(LocalAddr(port)) && isFree(LocalAddr(port+1)) {
 			return port
 		}
 	}
@@ -39,14 +39,5 @@ func reserve(t testing.TB, port int) bool {
 		return false
 	}
 	t.Cleanup(func() { lock.Close() })
-	return true
-}
-
-func isFree(port int) bool {
-	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-	if err != nil {
-		return false
-	}
-	l.Close()
 	return true
 }

@@ -243,8 +243,5 @@ func CopyWithClock(path, dir string, offset time.Duration) error {
 		return fmt.Errorf("set the clock of %s: the constant of time.Now occurs %d times, want once", path, n)
 	}
 	program = bytes.Replace(program, constant, encode(secondsFrom1885To1970+int64(offset/time.Second)), 1)
-	// A process that is forked while the file is open for writing would make exec fail with ETXTBSY.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	return os.WriteFile(filepath.Join(dir, filepath.Base(path)), program, 0o700)
+	return WriteExecutable(filepath.Join(dir, filepath.Base(path)), program)
 }

@@ -8,6 +8,7 @@
 // Otherwise the go command compiles the package's importers again, which takes 10 to 50 CPU seconds.
 //
 // When a host is stopped, or its test ends, the invariants of its stores and catalogs are checked.
+// Stop returns when the ports and the data directory are free.
 //
 // A host can be stopped and started, but not killed or frozen. For crashes, signals and the command
 // line, use package programs. All hosts of a test binary share its heap, clock and environment.
@@ -117,12 +118,17 @@ func runHost(ctx context.Context, h *programs.Process, out io.Writer, built func
 	if err != nil {
 		return err
 	}
-	return node.Run(ctx, node.Config{
+	err = node.Run(ctx, node.Config{
 		Config: config, Secrets: secrets, ConfigDir: h.Dir, Ready: func() {}, Built: built,
 		BackupSocket:    filepath.Join(h.Dir, "backup.sock"), // without one, a schedule would run the test binary as tnode
 		ShutdownTimeout: wait.Limit,                          // no exit frees the ports and files of a host that gives up
 		WALSegmentBytes: walSegmentBytes,
 	}, slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: config.LogLevel()})))
+	if err != nil {
+		return err
+	}
+	return programs.AwaitReleased(config.DataDir,
+		config.Listen(config.ServerPort), config.Listen(config.HTTPPort), config.Listen(config.GossipPort))
 }
 
 // checkInvariants checks the store and the catalog of each replica that a host has open. s is nil if the
@@ -152,7 +158,12 @@ func readConfig(path string) (conf.Config, error) {
 func adoptArbitrator(a *programs.Process) {
 	a.InProcess = func(ctx context.Context, out io.Writer) error {
 		for {
-			if err := runArbitrator(ctx, a, out); !errors.Is(err, arbitrator.ErrReinitialized) {
+			err := runArbitrator(ctx, a, out)
+			reinitialized := errors.Is(err, arbitrator.ErrReinitialized)
+			if err != nil && !reinitialized {
+				return err
+			}
+			if err := programs.AwaitReleased(filepath.Join(a.Dir, "data"), a.Peer, a.HTTP); err != nil || !reinitialized {
 				return err
 			}
 		}
