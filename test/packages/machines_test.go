@@ -45,9 +45,14 @@ func boot(t *testing.T) *machines {
 }
 
 // newMachines sets up the network of three machines that have no disks yet. bin holds the
-// programs that the rig itself starts.
+// programs that the rig itself starts. The test runs in parallel with others.
 func newMachines(t *testing.T, bin string) *machines {
 	t.Parallel()
+	return newSerialMachines(t, bin)
+}
+
+// newSerialMachines is like newMachines, but does not make the test parallel.
+func newSerialMachines(t *testing.T, bin string) *machines {
 	dir := t.TempDir()
 	network, err := rig.New(filepath.Join(dir, "rig"), rig.Options{Bin: bin})
 	if err != nil {

@@ -43,6 +43,7 @@ var dataHosts = []string{rig.A, rig.B}
 
 // newSite installs the packages that "make blackouts" has built.
 func newSite(t *testing.T) *site {
+	t.Parallel() // only with SITES above 1 does another site run beside this one
 	s := bootSite(t, "blackouts")
 	s.client = s.install()
 	must(t, s.client, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
@@ -50,8 +51,11 @@ func newSite(t *testing.T) *site {
 }
 
 // bootSite starts three bare machines that hold only the package files of a version.
+//
+// It does not make the test parallel. This process serves the data disks, so the load of other tests
+// would slow them down, and a host could raise DISK_SLOW.
 func bootSite(t *testing.T, version string) *site {
-	s := &site{machines: newMachines(t, rig.Bin()), disks: map[string]*powercut.Disk{}, mounted: map[string]bool{}}
+	s := &site{machines: newSerialMachines(t, rig.Bin()), disks: map[string]*powercut.Disk{}, mounted: map[string]bool{}}
 	s.version, s.versions = version, []string{version}
 	for _, name := range rig.AllMachines {
 		s.createDisk(name)
