@@ -47,7 +47,7 @@ func isUnlocked(path string) bool {
 	defer syscall.ForkLock.RUnlock()
 	f, err := os.Open(path)
 	if err != nil {
-		return true // a program cannot have locked a file that it cannot open
+		return true // each program creates only some of lockFiles
 	}
 	defer f.Close()
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
