@@ -39,7 +39,7 @@ func (t *Tool) hasCurrentKey(m backup.Manifest) bool {
 	return t.seals() && len(t.rebuild.KeyID) > 0 && m.Rebuild != nil && bytes.Equal(m.Rebuild.KeyID, t.rebuild.KeyID)
 }
 
-// requestMAC returns the MAC of a hash. It is empty if the host's release computes none.
+// requestMAC returns the MAC of a hash. It is empty if the cluster has no recovery key.
 func (t *Tool) requestMAC(ctx context.Context, sum []byte) ([]byte, error) {
 	if len(t.rebuild.KeyID) == 0 {
 		return nil, nil

@@ -65,7 +65,7 @@ func (r *restoreState) createStables(ctx context.Context, batch []*sql.CreateTab
 			}
 			return r.createStables(ctx, batch[len(batch)/2:])
 		}
-		// The host may be an older one, or have failed. The statements wait for a failover, or report the cause.
+		// The host may have failed. The statements wait for a failover, or report the cause.
 	}
 
 	for _, q := range batch {

@@ -15,16 +15,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
-// proxiedTool returns a Tool for a host, and the number of its SQL statements. With older, the host takes a list
-// of super tables for a frame, as release 0.7.0 does.
-func proxiedTool(t *testing.T, address string, older bool) (*Tool, *atomic.Int64) {
+// proxiedTool returns a Tool for a host, and the number of its SQL statements. With failing, a request
+// for a list of super tables fails.
+func proxiedTool(t *testing.T, address string, failing bool) (*Tool, *atomic.Int64) {
 	var statements atomic.Int64
 	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "http", Host: address})
 		if strings.HasPrefix(r.In.URL.Path, "/rest/sql") {
 			statements.Add(1)
 		}
-		if older {
+		if failing {
 			r.Out.URL.RawQuery = strings.TrimSuffix(r.Out.URL.RawQuery, "&stables")
 		}
 	}})
@@ -73,11 +73,11 @@ func TestSuperTablesAreCreatedTogether(t *testing.T) {
 
 	// Other kinds of tables have taken two names, and one super table exists with fewer columns.
 	var results []string
-	for _, older := range []bool{false, true} {
-		name := fmt.Sprint("into_", older)
+	for _, failing := range []bool{false, true} {
+		name := fmt.Sprint("into_", failing)
 		h.exec("CREATE DATABASE "+name+" VGROUPS 3", "CREATE TABLE "+name+".s3 (ts TIMESTAMP, v INT)",
 			"CREATE STABLE "+name+".s8 (ts TIMESTAMP, v INT) TAGS (site VARCHAR(1))", "CREATE TABLE "+name+".s20 USING "+name+".s8 TAGS ('b')")
-		tool, _ := proxiedTool(t, host.Hosts[0].HTTP, older)
+		tool, _ := proxiedTool(t, host.Hosts[0].HTTP, failing)
 		err := tool.Restore(t.Context(), dir, Selection{As: name, Merge: true})
 		h.wantError(err, name+".s3: ")
 		h.wantError(err, name+".s20: ")

@@ -11,7 +11,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // maxFileBytes limits the file that Renew reads. It holds the inputs of about 100,000 sensors.
@@ -94,7 +93,7 @@ func overwrite(path string, before []byte, after string) error {
 }
 
 // presentRate returns the rows a second of the busiest sender that logs in as o does. offline names a data host
-// whose share of them is missing, if any. It returns an error if the cluster could not serve the new outputs.
+// whose share of them is missing, if any.
 func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest float64, offline string, _ error) {
 	users, err := c.Query(ctx, "SHOW USERS") // also selects a host that responds
 	if err != nil {
@@ -104,14 +103,9 @@ func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest floa
 		return 0, "", fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
 	}
 
-	// An older host would make the new output drop its batch when a login is refused.
 	status, err := c.Status(ctx, c.EndPoint())
 	if err != nil {
 		return 0, "", fmt.Errorf("list hosts: %w", err)
-	}
-	if status.Level < int(level.Seventh) {
-		return 0, "", fmt.Errorf("the cluster is at feature level %d, and the new outputs need %d: upgrade all data hosts first",
-			status.Level, level.Seventh)
 	}
 	for _, m := range status.Machines {
 		if m.Dnode != 0 && m.State == "offline" {

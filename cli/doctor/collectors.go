@@ -19,9 +19,6 @@ func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Fin
 	}
 
 	used := senders.Index("ceiling_percent")
-	if used < 0 { // the running host is older than this program
-		return nil
-	}
 	for row := range senders.Data {
 		percent, _ := senders.Int(row, used) // NULL if the ceiling is unknown
 		if percent <= 100 {

@@ -239,7 +239,7 @@ func (r *scriptReader) takeQuoted(quote byte) {
 }
 
 // take moves the next byte to r.text and returns it. At the end of the input, it sets r.err and returns 0.
-// Outside quotes it converts a line end CR to LF, because a host of release 0.7.0 would continue a comment beyond it.
+// Outside quotes it converts a line end CR to LF, so that such a file gives the same statements as a clean one.
 func (r *scriptReader) take(quoted bool) (c byte) {
 	if len(r.text) >= maxStatementBytes {
 		r.err = errLongStatement

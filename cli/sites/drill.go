@@ -63,7 +63,7 @@ func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) error {
 		return err
 	}
 	t.print("result           ", "passed")
-	if err := t.exec(ctx, (&sql.DrillPassed{}).String()); err != nil { // as during an upgrade
+	if err := t.exec(ctx, (&sql.DrillPassed{}).String()); err != nil {
 		t.print("warning", "the drill passed, but tnode status will not show it: "+err.Error())
 	}
 	return nil
@@ -152,20 +152,9 @@ func (t siteHandover) restore(ctx context.Context, site string) error {
 
 // removeDatabase permanently deletes the drill's database, if it exists.
 func (t *Tool) removeDatabase(ctx context.Context, suffix string) error {
-	remove := func(statement string) error {
-		if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
-			return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
-		}
-		return nil
+	statement := "DROP DATABASE drill_" + suffix + " PURGE"
+	if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
+		return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
 	}
-	err := remove("DROP DATABASE drill_" + suffix + " PURGE")
-	if !hasCode(err, int(errcode.Syntax)) {
-		return err
-	}
-
-	// A host of the previous release needs two statements.
-	if err := remove("DROP DATABASE drill_" + suffix); err != nil {
-		return err
-	}
-	return remove("PURGE DATABASE drill_" + suffix)
+	return nil
 }

@@ -24,15 +24,16 @@ const (
 	Fourth  Level = 4 // among others, settings from the files of all hosts, and HELD_AVG in streams
 	Fifth   Level = 5 // among others, alarms on values, and the stored names of the cluster
 	Sixth   Level = 6 // everything in release 0.7.0
-	Seventh Level = 7 // everything that release 0.8.0 adds
+	Seventh Level = 7 // everything in release 0.8.0
+	Eighth  Level = 8 // everything that the next release adds
 )
 
 // Newest is the highest level that this program supports.
-const Newest = Seventh
+const Newest = Eighth
 
 // OldestPeer is the level of the oldest program that this one connects to: the previous release.
 // An earlier release with the same level cannot be told from it, and is therefore not refused.
-const OldestPeer = Sixth
+const OldestPeer = Seventh
 
 // OldestData is the level of the oldest data directory or backup that this program reads.
 // Unlike OldestPeer, it does not rise with a release, because a backup must stay readable for years.

@@ -26,7 +26,7 @@ func IsHeldFigure(name string) bool {
 	return slices.Contains([]string{HeldAvg, "held_total", "held_min", "held_max", "held_starts", "held_longest"}, name)
 }
 
-// impliedHoldLimit is the limit of a HELD_AVG that states none, in a stored stream or in the fragment of an older host.
+// impliedHoldLimit is the limit of a HELD_AVG that states none, in a stored stream.
 var impliedHoldLimit = Duration{N: 366, Unit: 'd'}
 
 // HeldCall returns e if it is a call of HELD_AVG with arguments, and otherwise nil.
@@ -52,16 +52,6 @@ func CheckHoldLimit(c *Call) error {
 		"If all devices are polled, allow a few missed polls, as in %[1]s(%[2]s, 1h). "+
 		"If some send only changes, allow their longest time without a change, as in %[1]s(%[2]s, 30d). "+
 		"See tnode help data/queries#values-that-are-sent-on-change", strings.ToUpper(c.Name), Brief(c.Args[0]))
-}
-
-// addImpliedLimit gives e a limit if it is a HELD_AVG without one, and reports whether it was.
-func addImpliedLimit(e Expr) bool {
-	c := HeldCall(e)
-	if c == nil || len(c.Args) > 1 {
-		return false
-	}
-	c.Args = append(c.Args, impliedHoldLimit)
-	return true
 }
 
 // TestedValue returns a column that a condition of WHERE tests, and for which isValue is true, or nil. It ignores those
@@ -99,9 +89,10 @@ func (s *CreateStream) MakeHeldExplicit() {
 			continue
 		}
 		s.Query.Where = restated(s.Query.Where)
-		if !addImpliedLimit(c) {
+		if len(c.Args) > 1 {
 			continue
 		}
+		c.Args = append(c.Args, impliedHoldLimit)
 		if _, isStar := c.Args[0].(*Star); !isStar {
 			s.Query.Items[i].Alias = item.Name() // otherwise the name would follow the new text
 		}

@@ -92,29 +92,6 @@ func (l *lexer) skipSpace() bool {
 	return true
 }
 
-// EndCommentsWithLF returns an equivalent statement of the same length, in which no bare CR ends a comment.
-// Release 0.7.0 continues a comment to the next LF, so it would read another statement, such as a DELETE without its WHERE.
-func EndCommentsWithLF(statement string) string {
-	if !strings.Contains(statement, "\r") {
-		return statement
-	}
-
-	result := []byte(statement)
-	for l := (lexer{src: statement}); l.pos < len(statement); {
-		from := l.pos
-		to := l.next().pos
-		if !strings.Contains(statement[from:to], "--") {
-			continue
-		}
-		for i := from; i < to; i++ {
-			if statement[i] == '\r' && !strings.HasPrefix(statement[i:], "\r\n") {
-				result[i] = '\n'
-			}
-		}
-	}
-	return string(result)
-}
-
 // next returns the next token.
 func (l *lexer) next() token {
 	if !l.skipSpace() {

@@ -109,11 +109,6 @@ func TestLineEnds(t *testing.T) {
 			t.Errorf("%q: got %v, want an error at t3", text, err)
 		}
 	}
-
-	const text = "SELECT '--\r', `--\r`\r/*\r*/ a --\r\n, b -- it's\r\r, c --\r"
-	if got, want := EndCommentsWithLF(text), "SELECT '--\r', `--\r`\r/*\r*/ a --\r\n, b -- it's\n\n, c --\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
 }
 
 func TestLocate(t *testing.T) {
@@ -148,13 +143,5 @@ func TestUnsupportedIsNotASyntaxError(t *testing.T) {
 		if _, err := Parse(text); codeOf(err) != errcode.NotSupported {
 			t.Errorf("%s: got %v", text, err)
 		}
-	}
-}
-
-// During an upgrade, the coordinator may be a host that sends no limit.
-func TestFragmentGetsHoldLimit(t *testing.T) {
-	got := mustParseFragment(t, "SELECT held_avg(v), held_avg(w, 1h) FROM t").String()
-	if want := "SELECT held_avg(v, 366d), held_avg(w, 1h) FROM t"; got != want {
-		t.Errorf("got %s, want %s", got, want)
 	}
 }

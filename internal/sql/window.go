@@ -77,12 +77,6 @@ func (p *parser) windowOffset() Duration {
 	return Duration{N: int64(60*hour + minute), Unit: UnitClock}
 }
 
-// HasShifts reports whether s or one of its subqueries has windows that start at a time of day.
-func (s *Select) HasShifts() (found bool) {
-	s.Selects(func(q *Select) { found = found || q.Window != nil && q.Window.Offset.Unit == UnitClock })
-	return found
-}
-
 // session parses the arguments of SESSION.
 func (p *parser) session() *Window {
 	column := p.ref()

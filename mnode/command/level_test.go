@@ -36,6 +36,7 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 
 var levelNames = map[level.Level]string{
 	level.Third: "third", level.Fourth: "fourth", level.Fifth: "fifth", level.Sixth: "sixth", level.Seventh: "seventh",
+	level.Eighth: "eighth",
 }
 
 func listFile(levelName string) string { return "testdata/" + levelName + "-level" }

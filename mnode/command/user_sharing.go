@@ -121,16 +121,6 @@ func (c ImportDrops) apply(v *meta.View, _ time.Time) meta.Result {
 // ImportUser makes the change that meta.Importer has planned. It is rejected if the account has changed since.
 type ImportUser struct{ meta.UserImport }
 
-// ImportOf returns the command that makes a planned change at the level of v.
-func ImportOf(v *meta.View, plan meta.UserImport) Command {
-	if v.Level.Has(level.Seventh) {
-		return ImportUser{plan}
-	}
-	u := plan.User
-	u.Grants, u.Sharing = plan.Grants, meta.Sharing{}
-	return AdoptUser{u}
-}
-
 func (c ImportUser) apply(v *meta.View, now time.Time) meta.Result {
 	next := v.Clone()
 	if r := c.change(next, now); r.Err != nil {

@@ -30,11 +30,8 @@ func (c *pipeFixture) sendUsers(sink *pipeFixture, account meta.User) (anyHeld b
 	}
 	for _, u := range offer.Users {
 		plan, changes, held := meta.Importer{View: sink.View, Account: account, Lapsed: offer.Lapsed, Excluded: offer.Excluded}.Plan(u)
-		if cmd := ImportOf(sink.View, plan); changes {
-			if !sink.Level.Has(RequiredLevel(cmd)) {
-				c.t.Fatalf("%+v is not of level %d", cmd, sink.Level)
-			}
-			sink.mustApply(cmd)
+		if changes {
+			sink.mustApply(ImportUser{plan})
 		}
 		anyHeld = anyHeld || held
 	}
@@ -54,7 +51,12 @@ func sharedAccount(t *testing.T, l level.Level) (source, sink *pipeFixture) {
 		c.acceptAll()
 	}
 	source.mustApply(CreateUser{Name: "u", Hash: hashOf("A")}, GrantRights{"u", readA})
-	source.sendUsers(sink, asRoot)
+	if l.Has(level.Seventh) {
+		source.sendUsers(sink, asRoot)
+	} else {
+		u, _ := source.User("u")
+		sink.mustApply(AdoptUser{u})
+	}
 	return source, sink
 }
 
@@ -193,10 +195,9 @@ func TestUpgradeOfCopiedAccounts(t *testing.T) {
 			source, sink := sharedAccount(t, level.Sixth)
 			source.mustApply(c.atSource...)
 			sink.mustApply(c.atSink...)
-			for _, upgraded := range []*pipeFixture{source, sink} {
-				upgraded.mustApply(SetLevel{Level: level.Newest})
-				source.sendUsers(sink, asRoot)
-			}
+			source.mustApply(SetLevel{Level: level.Newest})
+			sink.mustApply(SetLevel{Level: level.Newest})
+			source.sendUsers(sink, asRoot)
 			source.mustApply(c.later...)
 			if source.sendUsers(sink, asRoot); sink.accessText() != c.want {
 				t.Errorf("got %q, want %q", sink.accessText(), c.want)

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -147,13 +146,10 @@ func (im Importer) Plan(offered User) (c UserImport, changes, held bool) {
 	}
 	offered.Grants = slices.DeleteFunc(slices.Clone(offered.Grants), func(g Grant) bool { return !im.admits(g.Database) })
 
-	recordsChanges := v.Level.Has(level.Seventh)
-	if recordsChanges {
-		next.Sharing.Offered = true
-		next.addAliases(offered)
-		im.planRemovals(&c, &next, offered)
-		held = im.planPassword(&c, &next, offered)
-	}
+	next.Sharing.Offered = true
+	next.addAliases(offered)
+	im.planRemovals(&c, &next, offered)
+	held = im.planPassword(&c, &next, offered)
 	if revoked := v.revokedFrom(offered, local); !next.Super && !slices.Contains(revoked, Grant{}) {
 		c.Grants = v.missingGrants(next, offered, revoked)
 	}

@@ -227,9 +227,6 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	defer leave()
 
 	text := string(statement)
-	if !sql.IsInsert(statement) { // another host may parse the text again
-		text = sql.EndCommentsWithLF(text)
-	}
 	parsed, err := e.parse(waitCtx, s, statement, text)
 	if err != nil {
 		return nil, err

@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
@@ -376,19 +375,6 @@ func checkModelQuery(t *testing.T, e *Engine, q modelQuery, tables []*modelTable
 	if len(groups) > 0 {
 		t.Fatalf("%s: missing rows %v", statement, groups)
 	}
-}
-
-// A leader of the previous release cannot compute the new functions. It can serve all forms of HELD_AVG.
-func TestFiguresNeedLevel(t *testing.T) {
-	t.Parallel()
-	host, e := newHostPair(t, 0, 10)
-	host.view.Level = level.Sixth
-	for _, call := range []string{"HELD_TOTAL(v, 1h)", "HELD_MIN(v, 1h)", "HELD_MAX(v, 1h)", "HELD_STARTS(v, 1h)", "HELD_LONGEST(v, 1h)", "INCREASE(v)"} {
-		if _, _, err := queryAll(t, e, "SELECT "+call+" FROM c"); err == nil || !strings.Contains(err.Error(), "upgrade all data hosts") {
-			t.Errorf("%s: got %v, want a refusal", call, err)
-		}
-	}
-	run(t, e, "SELECT SUM(HELD_AVG(v > 1 AND s = 'text 1', 1h)) FROM st")
 }
 
 // Each window without rows takes memory, so a long gap in short windows must end with an error.

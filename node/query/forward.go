@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -99,11 +98,6 @@ const forwardedAccount = "forwarded:"
 
 // runForwardedPart calls runPart for another host, with a separate memory reservation.
 func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route.Part, error) {
-	if sql.EndCommentsWithLF(r.Text) != r.Text { // a coordinator of release 0.7.0 has authorized only the text before the comment
-		return nil, &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: during an upgrade, " +
-			"a carriage return alone cannot end a comment: end it with a line feed"}
-	}
-
 	account := forwardedAccount + rpc.WriterOf(ctx)
 	return withShare(ctx, e, account, len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
 		r.Share = share

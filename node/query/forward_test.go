@@ -195,20 +195,14 @@ func TestForwardedQueryOutOfMemory(t *testing.T) {
 	}
 }
 
-// A bare CR ends a comment. A host of release 0.7.0 continues the comment to the next LF, so it must neither get such
-// a statement, nor have authorized one that this host runs.
+// A bare CR ends a comment, also for the host to which a statement is forwarded.
 func TestCommentEndsAtCR(t *testing.T) {
-	s, e := newHostPair(t, 0, 10)
+	_, e := newHostPair(t, 0, 10)
 	count := func() string { return run(t, e, "SELECT COUNT(*) -- all\rFROM st")[0] }
 	for _, table := range run(t, e, "SELECT DISTINCT tbname FROM st") {
 		run(t, e, fmt.Sprintf("DELETE FROM %s -- the first\rWHERE ts = %d", strings.Trim(table, "'"), start))
 	}
 	if got := count(); got != "18" {
 		t.Errorf("%s rows are left, want 18", got)
-	}
-
-	_, err := e.runForwardedPart(t.Context(), &route.Request{Database: "d", Group: s.group, Text: "DROP TABLE IF EXISTS mine --\r, c, cc"})
-	if !strings.Contains(fmt.Sprint(err), "end it with a line feed") || count() != "18" {
-		t.Errorf("got %v, and %s rows are left; want a refusal", err, count())
 	}
 }

@@ -4,14 +4,12 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/query/samples"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -40,10 +38,7 @@ func (t *Task) FindSamples(ctx context.Context, from, to int64, visit func(*Samp
 
 	// Leaders search all super tables, and the duration would reveal something about the hidden ones.
 	if t.engine.access.UserOf(t.session).MayRead(t.session.Database, "", "") {
-		err := t.readPresence(ctx, from, to, unsearched, visit)
-		if err == nil || outcome.Coded(err).Code != errcode.NotSupported {
-			return unsearched, err
-		}
+		return unsearched, t.readPresence(ctx, from, to, unsearched, visit)
 	}
 	for _, name := range t.SuperTables {
 		unsearched[name] = true
@@ -51,7 +46,7 @@ func (t *Task) FindSamples(ctx context.Context, from, to int64, visit func(*Samp
 	return unsearched, nil
 }
 
-// readPresence is FindSamples for a user and for leaders that allow the search.
+// readPresence is FindSamples for a user that may read the whole database.
 func (t *Task) readPresence(ctx context.Context, from, to int64, unsearched map[string]bool, visit func(*SampledTable) error) error {
 	ts := &sql.Ref{Name: presenceTime.Name}
 	q := plan.SystemFragment(presenceTable, []sql.Expr{

@@ -9,10 +9,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
@@ -81,11 +79,6 @@ func (e *Engine) runQuery(ctx context.Context, parsed sql.Statement, c Call) (*R
 	ctx = e.cpu.Begin(ctx, session.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
-	if selectOf(parsed).HasShifts() {
-		if err := e.RequireLevel(waitCtx, level.Seventh); err != nil {
-			return nil, err
-		}
-	}
 
 	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(c.text)+c.viewBytes))
 	if cancel(); err != nil {
@@ -105,7 +98,7 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 		result.memory = alloc.From(ctx, share)
 		s.env = expr.Env{
 			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
-			Level: s.cluster.View().Level, Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
+			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(outcome.OfRead(err), text)
@@ -220,18 +213,6 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		root = exec.Values(exec.NewBatch(s.env.Memory, root.Columns))
 	}
 	return root, nil
-}
-
-// RequireLevel returns an error if some host is too old for a feature.
-func (e *Engine) RequireLevel(ctx context.Context, needed level.Level) error {
-	if e.cluster.View().Level.Has(needed) {
-		return nil
-	}
-	view, err := e.cluster.Refresh(ctx)
-	if err != nil || view.Level.Has(needed) {
-		return err
-	}
-	return mnode.RejectLevel(needed, view.Level).Error()
 }
 
 // lookUp returns a table of the query, and the precision of its timestamps.

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -122,9 +121,6 @@ func (e *Engine) columnsOf(ctx context.Context, c Call, q *sql.Select) ([]sql.Co
 
 // createView runs CREATE VIEW.
 func (e *Engine) createView(ctx context.Context, c Call, q *sql.CreateView) error {
-	if err := e.RequireLevel(ctx, level.Seventh); err != nil {
-		return err
-	}
 	name := qualified(c.Session, q.View)
 	switch taken, err := e.hasTable(ctx, name); {
 	case err != nil:

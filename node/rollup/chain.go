@@ -6,7 +6,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -43,7 +42,7 @@ func (t *target) weigh(ctx context.Context, l *layout, source, tags, stored []sq
 		return err
 	}
 
-	c := chain{tags: tags, stored: stored, isNew: t.isNew, canWeigh: view.Level.Has(level.Seventh)}
+	c := chain{tags: tags, stored: stored, isNew: t.isNew}
 	if writer, found := writerOf(view, t.source); found {
 		first, err := t.service.compileRecord(writer, t.precision)
 		if err != nil {

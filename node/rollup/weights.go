@@ -27,8 +27,7 @@ type chain struct {
 	tags   []sql.Column // of the source
 	stored []sql.Column // of the target; nil if it does not exist
 
-	isNew    bool // the statement is being created, and is not one from SHOW STREAMS or a backup
-	canWeigh bool // every host that may run a pass knows the weights
+	isNew bool // the statement is being created, and is not one from SHOW STREAMS or a backup
 }
 
 // weightColumn returns the column that has the sum of the weights of a mean.
@@ -75,7 +74,7 @@ func (l *layout) weighColumns(c chain, columns []column, byTime bool) (_ []colum
 	for i, result := range columns {
 		hasWeight := sql.FindColumn(c.stored, nil, weightColumn(result.name)) > 0
 		hasMean := sql.FindColumn(c.stored, nil, result.name) > 0
-		if !hasWeight && !c.isNew && (hasMean || !c.canWeigh) {
+		if hasMean && !hasWeight && !c.isNew {
 			continue
 		}
 
@@ -108,9 +107,6 @@ func (l *layout) weighColumns(c chain, columns []column, byTime bool) (_ []colum
 		}
 	}
 
-	if err == nil && c.isNew && len(weights) > 0 && !c.canWeigh {
-		err = sql.UnsupportedInStream("AVG of the means in "+l.source.String(), "upgrade all data hosts first")
-	}
 	return append(columns, weights...), err
 }
 

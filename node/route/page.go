@@ -59,15 +59,12 @@ const (
 	hasTableSet
 )
 
-// Groups says which groups a fragment with aggregates returns.
+// Groups says which groups a fragment with aggregates returns. Other fragments ignore it.
 type Groups uint8
 
 const (
-	// GroupsUnstated is the value in a request of version 1. It means GroupsOfTables if the fragment
-	// counts the rows of a super table, and otherwise GroupsOfRows.
-	GroupsUnstated Groups = iota
 	// GroupsOfRows returns the groups that have a matching row.
-	GroupsOfRows
+	GroupsOfRows Groups = iota + 1
 	// GroupsOfTables also returns the group of each selected table without matching rows. It applies to
 	// a fragment without windows whose keys are constant within a table.
 	GroupsOfTables

@@ -1,9 +1,5 @@
 package schemaless
 
-import (
-	"github.com/tarbitrator/tarbitrator/internal/level"
-)
-
 // A Name is a measurement, or one of its field keys.
 type Name struct {
 	Measurement string
@@ -13,11 +9,6 @@ type Name struct {
 // KeepsEscapes reports whether a name that a line spells with optional escapes is stored with their backslashes.
 // That is so if such a super table or column exists, so that its series continue. plain is the name without them.
 func (b *Batch) KeepsEscapes(escaped, plain Name) (bool, error) {
-	// A host of a lower level stores the backslashes, and the two hosts would split a new series.
-	if !b.w.config.View().Level.Has(level.Seventh) {
-		return true, nil
-	}
-
 	// This host's replica may be stale, so only the leader knows that a name is new.
 	local := fitter{Batch: b, local: true, targets: map[string]*target{}}
 	if exists, err := local.isStored(escaped); exists || err != nil {

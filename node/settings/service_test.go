@@ -58,16 +58,3 @@ func TestAdoptFile(t *testing.T) {
 		}
 	}
 }
-
-// A host of the previous release would refuse the admitted programs after a failover.
-func TestPlainClientsWaitForTheUpgrade(t *testing.T) {
-	a, v := runSteps(t, "level3:; a:keep 5; level4:")
-	h := &recordingHost{view: v}
-	s := &Service{Host: h, Resolver: a, Propagate: func(context.Context) {}}
-	if err := s.Alter(t.Context(), "plainclients", "10.0.0.7"); !strings.Contains(fmt.Sprint(err), "upgrade all data hosts") {
-		t.Errorf("got %v, and the commands %v", err, h.commands)
-	}
-	if err := s.Alter(t.Context(), "plainClients", ""); err != nil {
-		t.Errorf("emptying the list: %v", err)
-	}
-}

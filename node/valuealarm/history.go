@@ -94,7 +94,7 @@ func (s *Service) createHistory(ctx context.Context) error {
 	return nil
 }
 
-// addedColumns has the columns of declarations that tables from level 5 lack. Only level 6 writes them.
+// addedColumns has the columns of declarations that tables from level 5 lack.
 var addedColumns = []struct{ table, name, kind string }{
 	{"outbox", "trips", "BIGINT"}, {"uptime", "checked", "TIMESTAMP"}, {"uptime", "lateness", "BIGINT"},
 }
@@ -182,7 +182,7 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 }
 
 // An uptime is a period in which a table was watched without an outage, and what the next watcher needs to continue.
-// Before level 6, it has only the period.
+// One that was stored before level 6 has only the period.
 type uptime struct {
 	period
 	replayedUpTo instant       // all rows that were stored before this time have been replayed; the column checked

@@ -146,7 +146,7 @@ func TestSettledPositionIsOnlyACache(t *testing.T) {
 		for _, next := range []*track{c.newTrack(first.machine.settled, windowStart-1, inWindow), c.newTrack(calm, 0, history)} {
 			feed(next, c.rows)
 			expect.Equal(t, len(next.corrections("child")), 0, c.delay, c.rows, windowStart)
-			expect.Equal(t, len(next.news("child", endTime, true)), 0, c.delay, c.rows, windowStart)
+			expect.Equal(t, len(next.news("child", endTime)), 0, c.delay, c.rows, windowStart)
 		}
 	})
 }

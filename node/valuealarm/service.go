@@ -14,7 +14,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -131,12 +130,11 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 		byTable[a.Table] = append(byTable[a.Table], a)
 	}
 	wanted := map[string]func(context.Context){}
-	hasNotes := view.Level.Has(level.Sixth)
 	kept := map[sql.TableName]*deliveries{}
 	for name, alarms := range byTable {
 		d := cmp.Or(seen[name], &deliveries{})
 		kept[name] = d
-		wanted[fmt.Sprint(alarms, hasNotes)] = func(ctx context.Context) { newWatcher(s, alarms, hasNotes, d).run(ctx) }
+		wanted[fmt.Sprint(alarms)] = func(ctx context.Context) { newWatcher(s, alarms, d).run(ctx) }
 	}
 	return wanted, kept
 }
@@ -188,15 +186,6 @@ func (s *Service) currentSpots() map[string]blindSpots {
 	return maps.Clone(s.spots)
 }
 
-// partialCounts returns blindSpots.Series of each alarm.
-func (s *Service) partialCounts() map[string]int {
-	counts := map[string]int{}
-	for name, spots := range s.currentSpots() {
-		counts[name] = spots.Series
-	}
-	return counts
-}
-
 // Findings returns the alarms that this host fails to evaluate, or that cannot see a trip (A5). It omits their errors,
 // which may quote tables that the reader of a finding must not see.
 func (s *Service) Findings() (found []alarm.Finding) {
@@ -218,11 +207,9 @@ func (s *Service) Findings() (found []alarm.Finding) {
 	return found
 }
 
-// These methods return the state of the Service that evaluates, by alarm. Only the previous release calls
-// methodPartial. It shows every alarm as waiting if that call fails.
+// These methods return the state of the Service that evaluates, by alarm.
 const (
 	methodFailures rpc.JSON[rpc.None, map[string]string]     = "valuealarm.failures"
-	methodPartial  rpc.JSON[rpc.None, map[string]int]        = "valuealarm.partial"
 	methodSpots    rpc.JSON[rpc.None, map[string]blindSpots] = "valuealarm.spots"
 )
 
@@ -230,7 +217,6 @@ const (
 func (s *Service) Handlers() rpc.Handlers {
 	handlers := rpc.Handlers{}
 	handlers.Add(methodFailures.Serve(onLeader(s, s.currentFailures)))
-	handlers.Add(methodPartial.Serve(onLeader(s, s.partialCounts)))
 	handlers.Add(methodSpots.Serve(onLeader(s, s.currentSpots)))
 	handlers.Add(methodLate.Serve(s.serveLate))
 	return handlers
@@ -244,14 +230,6 @@ func onLeader[T any](s *Service, read func() T) func(context.Context, id.Group, 
 		}
 		return read(), nil
 	}
-}
-
-// ending returns p, a phase that ends an alarm. Before level 6, alerts know only the end normal.
-func (s *Service) ending(p phase) phase {
-	if !s.Host.View().Level.Has(level.Sixth) {
-		return normal
-	}
-	return p
 }
 
 // now returns the cluster's time in whole milliseconds, which every precision can express.

@@ -12,9 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -39,13 +37,6 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 	if err != nil {
 		return nil, err
 	}
-	needed := level.Fifth
-	if q.OrReplace || q.Field != "" {
-		needed = level.Sixth
-	}
-	if !view.Level.Has(needed) {
-		return nil, mnode.RejectLevel(needed, view.Level).Error()
-	}
 	old, exists := view.Alarm(q.Name)
 	if exists && q.IfNotExists {
 		return &query.Result{}, nil
@@ -66,10 +57,8 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 		return nil, fmt.Errorf("the alarm was not created: %w", err)
 	}
 
-	if view.Level.Has(level.Sixth) {
-		a.Stored = s.now().time().UTC()
-		a.Restored = q.IfNotExists && q.Since != "" // tnode restore sends both
-	}
+	a.Stored = s.now().time().UTC()
+	a.Restored = q.IfNotExists && q.Since != "" // tnode restore sends both
 	if err := s.exec(ctx, c, command.CreateAlarm{Alarm: a, Account: s.limitedAccount(c.Session), OrReplace: q.OrReplace}); err != nil {
 		return nil, err
 	}
@@ -182,7 +171,7 @@ func (s *Service) runDrop(ctx context.Context, c query.Call, q *sql.DropAlarm) (
 	if err := s.exec(ctx, c, command.DropAlarm{Name: a.Name, Account: s.limitedAccount(c.Session)}); err != nil {
 		return nil, err
 	}
-	if _, err := s.end(ctx, a, s.ending(dropped), "DROP ALARM by "+c.Session.User, func(string) bool { return true }); err != nil {
+	if _, err := s.end(ctx, a, dropped, "DROP ALARM by "+c.Session.User, func(string) bool { return true }); err != nil {
 		return nil, fmt.Errorf("the alarm was dropped, but its history lacks the end: %w", err)
 	}
 	return &query.Result{}, nil
@@ -274,7 +263,6 @@ func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string,
 	var history []ingest.TableRows
 	for _, c := range ends {
 		history = append(history, c.row())
-		c.phase = s.ending(c.phase)
 		n.reports = append(n.reports, report{change: c})
 	}
 	return ends, s.write(ctx, append(s.outboxRows(n), history...))
@@ -367,7 +355,7 @@ func (s *Service) leaderStates(ctx context.Context) (failures map[string]string,
 	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
 	failures, err := methodFailures.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
-	if err == nil && s.Host.View().Level.Has(level.Sixth) {
+	if err == nil {
 		spots, err = methodSpots.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
 	}
 	if err != nil {

@@ -59,8 +59,8 @@ func (t *track) corrections(child string) (changes []change) {
 }
 
 // news returns what no alert has reported yet: the new trips, and then the present state if the last alert would
-// otherwise give the wrong one. A late trip that is over changes no state; at level 5 there are no such alerts.
-func (t *track) news(child string, now instant, hasPastTrips bool) (reports []report) {
+// otherwise give the wrong one. A late trip that is over changes no state.
+func (t *track) news(child string, now instant) (reports []report) {
 	toldRaised := t.machine.wasRaised
 	add := func(c change) {
 		reports = append(reports, report{change: c, late: now.sub(c.since) > lateAlert})
@@ -69,7 +69,7 @@ func (t *track) news(child string, now instant, hasPastTrips bool) (reports []re
 	for _, i := range t.newTrips() {
 		add(t.describe(child, t.machine.events[i]))
 		r := &reports[len(reports)-1]
-		if isOver := i+1 < len(t.machine.events); isOver && r.late && hasPastTrips {
+		if isOver := i+1 < len(t.machine.events); isOver && r.late {
 			r.endedAt = t.machine.events[i+1].since
 		} else {
 			toldRaised = true

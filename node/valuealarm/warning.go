@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -50,14 +49,10 @@ func (p *pass) warn(u *rule, tallies map[cause]tally) {
 }
 
 func (p *pass) finding(u *rule, c cause, t tally) alarm.Finding {
-	f := alarm.Finding{
+	return alarm.Finding{
 		Code:        alarm.ValueAlarmFailing,
 		Object:      "alarm " + u.alarm.Name + " (" + c.title + ")",
-		Description: "in database " + u.alarm.Table.Database + ", " + c.fact + ", " + c.effect,
+		Description: "in database " + u.alarm.Table.Database + ", " + c.fact + ", " + c.effect + meta.SeriesPrefix + t.describe(p.reader),
 		Action:      "SHOW ALARM RULES names the series; " + c.remedy + seePartialRules,
 	}
-	if p.service.Host.View().Level.Has(level.Seventh) { // an older host would show the tags to every account
-		f.Description += meta.SeriesPrefix + t.describe(p.reader)
-	}
-	return f
 }

@@ -39,7 +39,6 @@ const (
 type watcher struct {
 	service    *Service
 	alarms     []meta.Alarm        // all have the same table; a change starts a new watcher
-	hasNotes   bool                // the cluster has level 6, so its vnodes note late rows
 	buckets    map[string]*buckets // limit the urgent alerts of each alarm, by name
 	deliveries *deliveries
 	hurries    bool // the next pass should follow soon
@@ -75,9 +74,9 @@ type watcher struct {
 	replayedUpTo instant
 }
 
-func newWatcher(s *Service, alarms []meta.Alarm, hasNotes bool, d *deliveries) *watcher {
+func newWatcher(s *Service, alarms []meta.Alarm, d *deliveries) *watcher {
 	w := &watcher{
-		service: s, alarms: alarms, hasNotes: hasNotes, deliveries: d, buckets: map[string]*buckets{},
+		service: s, alarms: alarms, deliveries: d, buckets: map[string]*buckets{},
 		overdue: map[string][]arrival{}, missed: map[missedKey]instant{}, warnings: map[warningKey]warning{},
 	}
 	for _, a := range alarms {
@@ -159,8 +158,7 @@ func (w *watcher) load(ctx context.Context, now instant) (err error) {
 // endIfDropped ends the raised series as gone, if cause says that the table does not exist.
 func (w *watcher) endIfDropped(ctx context.Context, cause error) error {
 	code := outcome.Coded(cause).Code
-	isDropped := code == errcode.NoTable || code == errcode.NoDatabase
-	if !isDropped || !w.hasNotes { // before level 6, the alert would say "cleared"
+	if code != errcode.NoTable && code != errcode.NoDatabase {
 		return nil
 	}
 
@@ -202,7 +200,7 @@ func (w *watcher) loadUptime(ctx context.Context, now instant) error {
 		if len(uptimes) > 0 {
 			w.outages = append(w.outages, period{last.to, now})
 		}
-	case w.hasNotes && last.replayedUpTo == 0: // the old row must stay as it is, because it gives upgradedAt
+	case last.replayedUpTo == 0: // the old row must stay as it is, because it gives upgradedAt
 		w.uptime = period{from: max(last.to, last.from+1)}
 	default:
 		w.uptime = last.period

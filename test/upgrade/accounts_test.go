@@ -50,10 +50,19 @@ func upgradePipeRemovals(t *testing.T, before, now string) {
 	other.must("ALTER USER renewed PASS '" + renewed + "'")
 	create(old, other, "z_from_old") // it is the last of its offer
 	create(other, old, "z_from_new")
-	other.awaitAccess("gone_at_new", password, false)
-	other.awaitAccess("revoked", password, false)
+	check := func(removed ...string) {
+		t.Helper()
+		for _, c := range []*cluster{old, other} {
+			c.awaitAccess("collector", renewed, true)
+			c.awaitAccess("renewed", renewed, true)
+			for _, name := range removed {
+				c.awaitAccess(name, password, false)
+			}
+		}
+	}
+	check("gone_at_old", "gone_at_new", "revoked")
 
-	// The previous release does not know that a database is new, in either role.
+	// The grants on a new database travel once the sink has accepted it.
 	for i, c := range []*cluster{old, other} {
 		c.must(fmt.Sprintf("CREATE DATABASE e%d REPLICA 2 VGROUPS 1", i))
 		c.must(fmt.Sprintf("GRANT READ ON e%d.* TO leaves_later", i))
@@ -68,16 +77,5 @@ func upgradePipeRemovals(t *testing.T, before, now string) {
 	old.must("DROP USER leaves_later")
 	create(old, other, "zz_from_old")
 	create(other, old, "zz_from_new")
-	for _, c := range []*cluster{old, other} {
-		c.awaitAccess("renewed", renewed, true)
-		for _, name := range []string{"gone_at_new", "revoked", "leaves_later"} {
-			c.awaitAccess(name, password, false)
-		}
-	}
-
-	// The statements of the previous release stay local.
-	old.awaitAccess("gone_at_old", password, false)
-	other.awaitAccess("gone_at_old", password, true)
-	old.awaitAccess("collector", renewed, true)
-	other.awaitAccess("collector", password, true)
+	check("gone_at_old", "gone_at_new", "revoked", "leaves_later")
 }

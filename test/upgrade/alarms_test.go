@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -64,48 +63,4 @@ func upgradeAlarms(t *testing.T, before, now string) {
 	c.awaitHealthy()
 	awaitReplay()
 	awaitHistory(withBacklog)
-}
-
-// upgradeUnquotedDates checks that a stream and an alarm with a date without quotes keep running, and can be restored.
-// The date is a time in 1970.
-func upgradeUnquotedDates(t *testing.T, before, now string) {
-	c := newCluster(t, before)
-	const (
-		stream = "CREATE STREAM %s INTO plant.%[1]s AS SELECT _wstart, SUM(IF(ts > 2027-01-07, v, 0)) FROM plant.m " +
-			"WHERE ts > 2027-01-07 PARTITION BY tbname INTERVAL(1h)"
-		alarm = "CREATE ALARM %s ON plant.m WHEN v > 90 AND since > 2027-01-07"
-	)
-	c.must("CREATE DATABASE plant REPLICA 2")
-	c.must("CREATE STABLE plant.m (ts TIMESTAMP, v INT, since TIMESTAMP) TAGS (k INT)")
-	c.must(fmt.Sprintf(stream, "hourly"))
-	c.must(fmt.Sprintf(alarm, "high"))
-	backup := filepath.Join(t.TempDir(), "backup")
-	c.runTnode(before, "backup", "-d", "plant", backup)
-
-	tables := 0
-	check := func() {
-		t.Helper()
-		tables++
-		c.must(fmt.Sprintf("INSERT INTO plant.t%d USING plant.m TAGS (1) VALUES (NOW - 3h, 5, NOW) (NOW, 95, NOW)", tables))
-		const total = "SELECT SUM(`sum(if(ts > 2027 - 01 - 07, v, 0))`) FROM plant.hourly WHERE _rowts < NOW - 2h"
-		c.awaitText(total, fmt.Sprintf("[[%d]]", 5*tables))
-		c.awaitText("SHOW VALUE ALARMS", fmt.Sprintf("t%d, k=1", tables))
-	}
-	for _, h := range c.Hosts {
-		c.upgrade(h, now)
-		check()
-	}
-	c.awaitLevel(level.Newest)
-
-	c.must("DROP STREAM hourly")
-	c.must("DROP ALARM high")
-	c.runTnode(now, "restore", "--merge", backup)
-	check()
-
-	for _, typed := range []string{stream, alarm} {
-		_, err := c.Client.Exec(t.Context(), fmt.Sprintf(typed, "typed"))
-		if err == nil || !strings.Contains(err.Error(), "a date without quotes") {
-			t.Errorf("%s: got %v", typed, err)
-		}
-	}
 }

@@ -66,23 +66,12 @@ func mixSeals(t *testing.T, before, now string) {
 			runIn(t, ".", filepath.Join(tool, "tnode"), "backup", "-h", h.HTTP, "--keep", "9", series)
 			runIn(t, ".", filepath.Join(before, "tnode"), "backup", "verify", series)
 			code, out := programs.Run(t, "", "tnode", "backup", "verify", "--recovery-key", key, series)
-			if code != 0 || strings.Contains(out, "rows are not authenticated") != (tool == before) {
+			if code != 0 || strings.Contains(out, "rows are not authenticated") {
 				t.Errorf("a series on host %s, tool %s: exit code %d: %s", h.BinDir, tool, code, out)
 			}
 		}
 		if marks, _ := filepath.Glob(filepath.Join(series, "*", "damaged")); len(marks) > 0 {
 			t.Errorf("intact backups are marked: %v", marks)
-		}
-	}
-}
-
-// drillPreviousRelease runs the new tnode drill on a pair of the previous release.
-func drillPreviousRelease(t *testing.T, before, now string) {
-	c := newCluster(t, before)
-	c.runTnode(now, "drill", "--max-stall", "30s")
-	for _, statement := range []string{"SHOW DATABASES", "SHOW DROPPED DATABASES"} {
-		if list := fmt.Sprint(c.must(statement).Data); strings.Contains(list, "drill_") {
-			t.Errorf("%s: %s", statement, list)
 		}
 	}
 }

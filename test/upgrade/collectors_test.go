@@ -37,9 +37,6 @@ var collectedLines = []string{
 	`ns=2;s="T",k=new# f"=1#`,
 }
 
-// lateLine begins in round 1, which the upgraded host of a mixed pair receives. The other host must find the same table.
-const lateLine = `late\=line f\"=#`
-
 // upgradeCollectorData checks that the data of collectors reads the same after the upgrade, grows in the
 // same way, and expires. The oracle is the previous release, which receives all rounds in a second database.
 func upgradeCollectorData(t *testing.T, before, now string) {
@@ -96,11 +93,7 @@ func upgradeCollectorData(t *testing.T, before, now string) {
 // collect sends one round of lines and of Prometheus samples. Rounds are a minute apart.
 func (c *cluster) collect(h *programs.Process, database string, start time.Time, round int) {
 	at := start.Add(time.Duration(round) * time.Minute)
-	lines := collectedLines
-	if round > 0 {
-		lines = append(slices.Clone(lines), lateLine)
-	}
-	for _, line := range lines {
+	for _, line := range collectedLines {
 		line = fmt.Sprintln(strings.ReplaceAll(line, "#", fmt.Sprint(round)), at.UnixNano())
 		c.post(h, "/write?db="+database, line, http.StatusNoContent)
 	}

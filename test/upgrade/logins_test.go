@@ -100,9 +100,6 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 		return testhost.Do(t, r)
 	}
 	restart("with one host upgraded", b, now)
-	if status, answer := withToken(b, "/api/v1/logout", ""); status != http.StatusServiceUnavailable || !strings.Contains(answer, "upgrade") {
-		t.Errorf("a logout that the old host cannot enforce: status %d, %s", status, answer)
-	}
 	collectors = append(collectors, c.addCollector(now, b, "newer"))
 	c.checkWrites("with a new password at the old host", a, collectors)
 	restart("after the old host has restarted", a, before)

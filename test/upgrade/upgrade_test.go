@@ -39,18 +39,16 @@ func TestRollingUpgrade(t *testing.T) {
 
 	// These do not limit the stalls of clients, so they share the machine.
 	for name, test := range map[string]func(t *testing.T, before, now string){
-		"collector data":       upgradeCollectorData,
-		"collector logins":     upgradeCollectorLogins,
-		"pipe accounts":        upgradePipeAccounts,
-		"pipe removals":        upgradePipeRemovals,
-		"summaries":            upgradeSummaries,
-		"held values":          upgradeHeldValues,
-		"alarms on values":     upgradeAlarms,
-		"dates without quotes": upgradeUnquotedDates,
-		"drill":                drillPreviousRelease,
-		"pipes":                upgradePipes,
-		"tools":                mixTools,
-		"seals":                mixSeals,
+		"collector data":   upgradeCollectorData,
+		"collector logins": upgradeCollectorLogins,
+		"pipe accounts":    upgradePipeAccounts,
+		"pipe removals":    upgradePipeRemovals,
+		"summaries":        upgradeSummaries,
+		"held values":      upgradeHeldValues,
+		"alarms on values": upgradeAlarms,
+		"pipes":            upgradePipes,
+		"tools":            mixTools,
+		"seals":            mixSeals,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

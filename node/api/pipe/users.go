@@ -64,7 +64,7 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 		if !changes {
 			continue
 		}
-		if err := h.host.Exec(ctx, command.ImportOf(view, plan)); err != nil {
+		if err := h.host.Exec(ctx, command.ImportUser{UserImport: plan}); err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("import user %s: %w", offered.Name, err))
 			continue
 		}

@@ -4,12 +4,10 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	testseeds "github.com/tarbitrator/tarbitrator/test/support/seeds"
@@ -77,18 +75,13 @@ func TestMetricNamesNeedFewRequests(t *testing.T) {
 	}
 
 	serve := pair.peer[route.MethodPage]
-	for _, older := range []bool{false, true} {
-		pair.calls.Store(0)
-		pair.peer[route.MethodPage] = func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
-			pair.calls.Add(1)
-			if older && strings.Contains(string(body), sql.InformationSchema) { // release 0.7.0 lacks the table
-				body = []byte(strings.Replace(string(body), "present_samples", "unknown_samples", 1))
-			}
-			return serve(ctx, from, g, body)
-		}
-		got, err := pair.request(t.Context(), "label/__name__/values", params{})
-		if pages := pair.calls.Load(); err != nil || fmt.Sprint(got.Data) != fmt.Sprint(want) || (pages > measurements) != older {
-			t.Errorf("older leaders %v: got %v, %v from %d pages", older, got.Data, err, pages)
-		}
+	pair.calls.Store(0)
+	pair.peer[route.MethodPage] = func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
+		pair.calls.Add(1)
+		return serve(ctx, from, g, body)
+	}
+	got, err := pair.request(t.Context(), "label/__name__/values", params{})
+	if pages := pair.calls.Load(); err != nil || fmt.Sprint(got.Data) != fmt.Sprint(want) || pages > measurements {
+		t.Errorf("got %v, %v from %d pages", got.Data, err, pages)
 	}
 }

@@ -207,7 +207,7 @@ func (s *Service) trySend(ctx context.Context, e *entry) bool {
 		return true
 	}
 
-	// This needs no operator. The leader may be changing, or may run a release that does not know the call.
+	// This needs no operator. The leader may be changing.
 	// The trash can delay it for a day, so that cause is logged even after another one.
 	inTrash := errors.Is(err, errInTrash)
 	if (e.failures == 0 || inTrash && !e.inTrash) && ctx.Err() == nil {

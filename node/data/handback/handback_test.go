@@ -177,8 +177,8 @@ func TestOnlyLostEntryIsHandedBack(t *testing.T) {
 	}
 }
 
-// The master does not know the call until it is upgraded. Meanwhile, the standby restarts and boots.
-func TestRowsWaitForOlderMaster(t *testing.T) {
+// The master refuses the call for a while. Meanwhile, the standby restarts and boots.
+func TestRowsWaitForMaster(t *testing.T) {
 	p := newPair(t, vtest.Group, vtest.Pump(1, 1, 1))
 	p.boot()
 	expect.Equal(t, len(p.service.entries), 1, "after two boots")

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -37,8 +36,6 @@ type Function struct {
 	Interpolates bool // an aggregate that depends on the rows around its window
 	// Holds marks an aggregate that follows the values of one table through the time without rows. It implies Interpolates.
 	Holds bool
-	// Level is the feature level from which all hosts can compute the function.
-	Level level.Level
 
 	Description string
 	Example     string // a SELECT over the table of ExampleSetup
@@ -195,9 +192,6 @@ func (c *compiler) bind(e *sql.Call, kind Kind) (*call, error) {
 	}
 	if f.Kind != kind {
 		return nil, errorAt(e, errcode.AggregateHere, "Illegal use of an aggregate: "+sql.Brief(e)+" is not allowed here")
-	}
-	if c.Level != level.None && !c.Level.Has(f.Level) {
-		return nil, sql.UnsupportedUse(strings.ToUpper(f.Name)+" during an upgrade", "upgrade all data hosts first")
 	}
 	if least, most := f.params.arity(); len(e.Args) < least {
 		return nil, invalid(e, errcode.ArgumentCount, "expected %s", f.Signature())

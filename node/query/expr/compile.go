@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -19,8 +18,6 @@ type Env struct {
 	Precision sql.Precision
 	User      string // result of CURRENT_USER()
 	Database  string // result of DATABASE(); empty means NULL
-	// Level, if set, is the feature level of the cluster. Functions of a higher level are refused.
-	Level level.Level
 	// Cancelled, if set, reports whether the query was cancelled. It may first let other queries run.
 	Cancelled func() bool
 	// Memory allocates the plan, its expressions and their buffers.

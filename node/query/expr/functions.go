@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -320,23 +319,23 @@ var sections = []struct {
 				"If x reads only one column, two rules differ: a row in which x is NULL is skipped, so the previous result " +
 				"stays held, and rows after now count.",
 			Example: "SELECT _wstart, HELD_AVG(mark = 'low', 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
-		{Name: "held_total", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit, timeUnit.optional()},
+		{Name: "held_total", Holds: true, params: params{signalX, holdLimit, timeUnit.optional()},
 			aggregate: figureTotal.bind,
 			Description: "The sum of each value times its duration, in units of `unit`, which defaults to 1h. " +
 				"It gives kWh from kW, and for a condition the hours in which it was true. " +
 				"`HELD_TOTAL(x IS NOT NULL, limit)` gives the hours in which the column x is known.",
 			Example: "SELECT HELD_TOTAL(mark = 'low' AND depth < 12, 1h, 1s) FROM well WHERE ts < '2026-03-01T06:02:00Z'"},
-		{Name: "held_min", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit}, aggregate: figureMin.bind,
+		{Name: "held_min", Holds: true, params: params{signalX, holdLimit}, aggregate: figureMin.bind,
 			Description: "The smallest value, as a DOUBLE. Unlike MIN, it includes the value that is held from before the window.",
 			Example:     "SELECT HELD_MIN(litres, 1h) FROM well WHERE ts >= '2026-03-01T06:00:50Z'"},
-		{Name: "held_max", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit}, aggregate: figureMax.bind,
+		{Name: "held_max", Holds: true, params: params{signalX, holdLimit}, aggregate: figureMax.bind,
 			Description: "The largest value, as a DOUBLE. Unlike MAX, it includes the value that is held from before the window.",
 			Example:     "SELECT HELD_MAX(litres, 1h) FROM well WHERE ts >= '2026-03-01T06:00:30Z' AND ts < '2026-03-01T06:01:00Z'"},
-		{Name: "held_starts", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit}, aggregate: figureStarts.bind,
+		{Name: "held_starts", Holds: true, params: params{signalX, holdLimit}, aggregate: figureStarts.bind,
 			Description: "The number of changes from false straight to true. A true value after unknown time is no start. " +
 				"A start belongs to the window of its true value.",
 			Example: "SELECT HELD_STARTS(litres > 42, 1h) FROM well"},
-		{Name: "held_longest", Holds: true, Level: level.Seventh, params: params{signalX, holdLimit, timeUnit.optional()},
+		{Name: "held_longest", Holds: true, params: params{signalX, holdLimit, timeUnit.optional()},
 			aggregate: figureLongest.bind,
 			Description: "The longest unbroken time in which x is true, in units of `unit`, which defaults to 1h. " +
 				"Unknown time and the bounds of the window end it. It is 0 if x is never true.",
@@ -345,7 +344,7 @@ var sections = []struct {
 			Description: "The earlier value that HELD_AVG holds at the start of the window. It is NULL if a value lies exactly " +
 				"at the start, or if none is held.",
 			Example: "SELECT _wstart, PREV_HELD(depth, 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
-		{Name: "increase", Holds: true, Level: level.Seventh, params: params{numberX, numberClass.named("rollover").constant().optional()},
+		{Name: "increase", Holds: true, params: params{numberX, numberClass.named("rollover").constant().optional()},
 			aggregate: bindIncrease,
 			Description: "What a meter or counter has gained, as a DOUBLE. A reading is a row in which x is not NULL. " +
 				"The step between two readings is spread evenly over the time between them, however long that is. " +

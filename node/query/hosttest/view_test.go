@@ -1,9 +1,7 @@
 package hosttest
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,10 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -106,30 +101,4 @@ func TestViewColumnsAndLength(t *testing.T) {
 	union := "SELECT * FROM long" + strings.Repeat(" UNION SELECT * FROM long", uses-1)
 	check(t, h.engine, root, union, "1")
 	check(t, h.engine, root, union+" UNION SELECT * FROM long", "0x0219 more than 64 KiB")
-}
-
-// upgrading is a cluster in which some host still has the previous release.
-type upgrading struct{ query.Cluster }
-
-func (c upgrading) View() *meta.View {
-	v := *c.Cluster.View()
-	v.Level = level.Sixth
-	return &v
-}
-
-func (c upgrading) Refresh(context.Context) (*meta.View, error) { return c.View(), nil }
-
-func TestViewsAndShiftsAwaitUpgrade(t *testing.T) {
-	t.Parallel()
-	h := startHost(t)
-	run(t, h.engine, "CREATE TABLE t (ts TIMESTAMP, v INT)")
-	s := h.Services(0)
-	services := query.Services{Router: s.Router, Access: s.Access, Writer: s.Writer, Memory: s.Memory, Statements: memory.NewGate(1 << 20)}
-	e := query.New(s.Config, upgrading{s.Cluster}, services, slog.New(slog.DiscardHandler))
-	for _, statement := range []string{"CREATE VIEW v AS SELECT 1", "SELECT * FROM (SELECT COUNT(*) FROM t INTERVAL(8h, '06:00'))"} {
-		if _, err := answer(t.Context(), e, root, statement); !strings.Contains(fmt.Sprint(err), "must be upgraded first") {
-			t.Errorf("%s: got %v, want a refusal", statement, err)
-		}
-	}
-	check(t, e, root, "SELECT COUNT(*) FROM t INTERVAL(8h, 6h)", "")
 }

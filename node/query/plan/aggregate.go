@@ -62,7 +62,7 @@ func (p *planner) overRows(q *query, keys, values *exprList, names []sql.Expr, s
 	empty := q.emptyGroups(values.exprs)
 	omitNull := q.omitsNullRow(values.exprs)
 	if len(values.exprs) == 0 {
-		values.add(q.placeholder(empty))
+		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}}) // an aggregation needs a call
 	}
 	values.addAll(q.addImpliedKeys(keys, names))
 

@@ -293,9 +293,6 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, item
 	}
 
 	if f.Window == nil {
-		if groups == route.GroupsUnstated && b.src.table.Super && slices.ContainsFunc(items, isCount) {
-			groups = route.GroupsOfTables
-		}
 		b.Limit = 0
 		b.EmptyGroups = groups == route.GroupsOfTables && len(tableKeys) > 0
 		b.readFromOneEnd(items)

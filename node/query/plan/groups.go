@@ -41,15 +41,6 @@ func (q *query) emptyGroups(aggregates []sql.Expr) emptyGroups {
 // isCount reports whether e is an aggregate whose result for no rows is 0.
 func isCount(e sql.Expr) bool { return isCallOf(e, "count", "hyperloglog") }
 
-// placeholder returns a cheap aggregate for a query that has none, because an aggregation needs a call.
-// It avoids a COUNT that would add empty groups during an upgrade (see route.GroupsUnstated).
-func (q *query) placeholder(empty emptyGroups) sql.Expr {
-	if empty == noEmptyGroups && q.src.table != nil {
-		return &sql.Call{Name: "spread", Args: []sql.Expr{q.src.time}}
-	}
-	return &sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}}
-}
-
 // omitsNullRow reports whether q returns no row if all its aggregates are NULL. That is so for FIRST
 // and LAST without keys or windows. A NULL from LAST_ROW is a stored value, and keeps the row.
 func (q *query) omitsNullRow(aggregates []sql.Expr) bool {

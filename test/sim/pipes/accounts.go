@@ -184,7 +184,7 @@ func (r *accountRun) deliver(o offerInTransit) (changed bool) {
 		check(offered.CheckOffered())
 		importer := meta.Importer{View: sink.view, Account: meta.User{Super: true}, Lapsed: offer.Lapsed, Excluded: offer.Excluded}
 		if plan, changes, _ := importer.Plan(offered); changes {
-			check(r.apply(sink, command.ImportOf(sink.view, plan)))
+			check(r.apply(sink, command.ImportUser{UserImport: plan}))
 		}
 	}
 
