@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/yuin/goldmark"
-	"github.com/yuin/goldmark/ast"
-	"github.com/yuin/goldmark/extension"
-	"github.com/yuin/goldmark/parser"
+	"github.com/yuin/goldmark/v2/ast"
+	"github.com/yuin/goldmark/v2/extension"
+	"github.com/yuin/goldmark/v2/parser"
+	"github.com/yuin/goldmark/v2/renderer/html"
 
 	"github.com/tarbitrator/tarbitrator/docs"
 	"github.com/tarbitrator/tarbitrator/internal/manual"
@@ -36,15 +36,16 @@ type helpPage struct {
 
 // helpPages renders all pages at the first request.
 var helpPages = sync.OnceValues(func() (map[string]helpPage, error) {
-	markdown := goldmark.New(
-		goldmark.WithExtensions(extension.NewTable(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))),
-		goldmark.WithParserOptions(parser.WithAutoHeadingID()))
+	markdown := parser.New(parser.WithExtensions(extension.NewTableParser()), parser.WithAutoHeadingID(), parser.WithIDGenerator(anchors{}))
+	tables := extension.NewTableHTMLRenderer(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))
+	renderer := html.New(html.WithExtensions(tables))
+
 	pages := map[string]helpPage{}
 	for topic := range docs.Manual() {
 		text, _ := docs.Manual().Read(topic, "?page=")
+		source := []byte(text)
 		var body strings.Builder
-		withAnchors := parser.WithContext(parser.NewContext(parser.WithIDs(anchors{})))
-		if err := markdown.Convert([]byte(text), &body, withAnchors); err != nil {
+		if err := renderer.Render(&body, source, markdown.Parse(source)); err != nil {
 			return nil, err
 		}
 		sections := manual.Split(text)
@@ -53,14 +54,12 @@ var helpPages = sync.OnceValues(func() (map[string]helpPage, error) {
 	return pages, nil
 })
 
-// anchors implements parser.IDs. Unlike goldmark's own, it keeps the underscores of alarm codes.
+// anchors implements parser.IDGenerator. Unlike goldmark's own, it keeps the underscores of alarm codes.
 type anchors struct{}
 
 func (anchors) Generate(heading []byte, _ ast.NodeKind) []byte {
 	return []byte(manual.Anchor(string(heading)))
 }
-
-func (anchors) Put([]byte) {}
 
 // search returns the hits for query or, if there are none, the troubleshooting page.
 func search(pages map[string]helpPage, query string) helpPage {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	ql "github.com/influxdata/influxql"
@@ -55,6 +56,8 @@ func parse(ctx context.Context, m *alloc.Allocator, text, encodedParams string) 
 	switch {
 	case err != nil && strings.Contains(text, "|>"):
 		return nil, sql.UnsupportedUse("Flux", "send InfluxQL, or SQL to /rest/sql")
+	case isKeywordAsName(err):
+		return nil, fmt.Errorf("error parsing query: %w: a name that is a keyword needs double quotes", err)
 	case err != nil:
 		return nil, fmt.Errorf("error parsing query: %w", err)
 	case len(q.Statements) == 0:
@@ -67,6 +70,12 @@ func parse(ctx context.Context, m *alloc.Allocator, text, encodedParams string) 
 		return nil, fmt.Errorf("the query has more than %d terms: simplify it", maxNodes)
 	}
 	return q.Statements, nil
+}
+
+// isKeywordAsName reports whether the parser has found a keyword where a name may stand.
+func isKeywordAsName(err error) bool {
+	e, ok := errors.AsType[*ql.ParseError](err)
+	return ok && ql.Lookup(e.Found) != ql.IDENT && slices.Contains(e.Expected, "identifier")
 }
 
 // reserveExpansions charges the regular expressions and parameters, whose size that of text does not bound.

@@ -148,6 +148,9 @@ func (r *runner) showMeasurements(ctx context.Context, q *ql.ShowMeasurementsSta
 	if len(q.SortFields) > 0 {
 		return Result{}, errOrderedList
 	}
+	if q.WildcardDatabase || q.WildcardRetentionPolicy || q.RetentionPolicy != "" {
+		return Result{}, unsupported("SHOW MEASUREMENTS ON anything but one database")
+	}
 
 	m, _ := q.Source.(*ql.Measurement)
 	m = cmp.Or(m, everyMeasurement)
@@ -192,6 +195,10 @@ func (r *runner) showTagKeys(ctx context.Context, q *ql.ShowTagKeysStatement) (R
 	if q.SLimit > 0 || q.SOffset > 0 {
 		return Result{}, unsupported("SHOW with SLIMIT or SOFFSET")
 	}
+	if q.TagKeyExpr != nil {
+		return Result{}, unsupported("SHOW TAG KEYS with WITH KEY")
+	}
+
 	l := listing{q.Database, q.Sources, q.Condition, q.SortFields, q.Offset, q.Limit, []string{"tagKey"}, nil}
 	return r.list(ctx, l, func(s *Series, t *table, where sql.Expr) (err error) {
 		for _, name := range slices.Sorted(maps.Keys(t.tags)) {

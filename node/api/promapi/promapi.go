@@ -35,7 +35,7 @@ const (
 )
 
 // engineVersion is the Prometheus release in go.mod. Grafana selects features by it.
-const engineVersion = "3.17.0"
+const engineVersion = "3.17.1"
 
 var (
 	errParameter = errors.New("invalid parameter")

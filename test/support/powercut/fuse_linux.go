@@ -1,3 +1,6 @@
+// go-fuse does not compile for 32-bit ARM, where "make test-release" runs tests that use a Volume.
+//go:build !arm
+
 package powercut
 
 import (
