@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
@@ -75,7 +76,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 		addresses = append(addresses, a)
 	}
 
-	c.Config.Dial = nil // named hosts are reached over TCP, not through the local socket
+	c.Config.Dial = network.ClientDial() // named hosts are reached over TCP, not through the local socket
 	c.Config.Proxy = http.ProxyFromEnvironment
 	switch scheme {
 	case "http":

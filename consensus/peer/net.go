@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // This file has the Net and its exported methods. A Net has one link per remote data directory
@@ -102,7 +103,7 @@ func NewNet(cfg Config, self Identity, log *slog.Logger) *Net {
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, 4096)
 	if cfg.Dial == nil {
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			var d net.Dialer
+			var d network.Dialer
 			return d.DialContext(ctx, "tcp", addr)
 		}
 	}

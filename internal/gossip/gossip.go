@@ -29,6 +29,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
@@ -129,7 +130,7 @@ func New(cfg Config, ports *Ports, log *slog.Logger) (*Gossip, error) {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	g := &Gossip{cfg: cfg, keys: keys, ports: ports, log: log, lookup: net.DefaultResolver.LookupNetIP, wake: loop.NewWaker()}
-	g.dial = new(net.Dialer).DialContext
+	g.dial = new(network.Dialer).DialContext
 	g.expected.Store(new([]ExpectedHost))
 	g.table = newHostTable(cfg.UUID)
 	g.scheduler = newJoinScheduler()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // This file replaces memberlist's network transport with one that limits the size of packets, and
@@ -41,11 +42,11 @@ type Ports struct {
 // Listen binds the gossip port. It is separate from New, so that a port conflict is reported early
 // in startup.
 func Listen(addr string) (*Ports, error) {
-	tcp, err := net.Listen("tcp", addr)
+	tcp, err := network.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for gossip on %s (gossipPort, TCP): %w", addr, err)
 	}
-	udp, err := net.ListenPacket("udp", tcp.Addr().String())
+	udp, err := network.ListenPacket("udp", tcp.Addr().String())
 	if err != nil {
 		tcp.Close()
 		return nil, fmt.Errorf("listen for gossip on %s (gossipPort, UDP): %w", addr, err)
@@ -93,7 +94,7 @@ func newTransport(ctx context.Context, ports *Ports, advertise netip.AddrPort) *
 	t.dial = func(addr string, timeout time.Duration) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		var d net.Dialer
+		var d network.Dialer
 		return d.DialContext(ctx, "tcp", addr)
 	}
 	return t

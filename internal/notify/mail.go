@@ -17,6 +17,8 @@ import (
 
 	"github.com/wneessen/go-mail"
 	"github.com/wneessen/go-mail/smtp"
+
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // libraryTimeout is so long that the context of a session always ends first.
@@ -167,7 +169,7 @@ func (t Target) runSession(ctx context.Context, msg *mail.Msg) (err error) {
 	}
 
 	// The library neither closes its connection after a failed login nor watches ctx, so it gets ours.
-	dialer := net.Dialer{Timeout: networkTimeout}
+	dialer := network.Dialer{Timeout: networkTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", box.server)
 	if err != nil {
 		return err

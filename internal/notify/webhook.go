@@ -12,6 +12,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // maxChatBytes keeps the field "text" under Discord's limit of 2,000 characters, however a service counts them.
@@ -190,6 +192,7 @@ func (t Target) request(ctx context.Context, method, address string, body []byte
 		Transport: &http.Transport{
 			Proxy:                  http.ProxyFromEnvironment,
 			OnProxyConnectResponse: checkTunnel,
+			DialContext:            new(network.Dialer).DialContext,
 			TLSClientConfig:        t.tlsConfig(),
 			DisableKeepAlives:      true,
 		},

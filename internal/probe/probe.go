@@ -21,6 +21,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // Method is the name of the call. It takes a Request and returns an Answer, both as JSON.
@@ -150,7 +151,7 @@ func dial(ctx context.Context, addresses []string) []Dial {
 
 // Reach opens and closes a TCP connection to endPoint, and returns the resolved address.
 func Reach(ctx context.Context, endPoint string) (address string, err error) {
-	conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", endPoint)
+	conn, err := (&network.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", endPoint)
 	if err != nil {
 		return "", err
 	}

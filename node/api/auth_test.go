@@ -179,7 +179,7 @@ func TestFullQueueStopsOnlyTypedPasswords(t *testing.T) {
 		t.Fatalf("got %v, want %v", err, ErrOverloaded)
 	}
 
-	socket := context.WithValue(t.Context(), connKey{}, &clientConn{Conn: &net.UnixConn{}})
+	socket := context.WithValue(t.Context(), connKey{}, &clientConn{Conn: unixConn{}})
 	if err := a.check(socket, "root", "my own"); err != nil {
 		t.Errorf("a typed password on the socket: %v", err)
 	}
@@ -395,3 +395,8 @@ func TestGuardRefusesWithHTTPStatus(t *testing.T) {
 		}
 	}
 }
+
+// unixConn is a connection that was accepted on the Unix socket.
+type unixConn struct{ net.Conn }
+
+func (unixConn) LocalAddr() net.Addr { return &net.UnixAddr{} }

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // A host also serves clients on a Unix socket in its data directory. Only the directory's
@@ -52,14 +54,16 @@ func ListenSocket(dataDir string) (*Socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false)
+	if socket, ok := l.(*net.UnixListener); ok {
+		socket.SetUnlinkOnClose(false)
+	}
 	return &Socket{l, path}, nil
 }
 
 // DialSocket connects to the socket of the host that runs in dataDir.
 func DialSocket(ctx context.Context, dataDir string) (conn net.Conn, err error) {
 	err = withSocketPath(dataDir, func(path string) error {
-		conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
+		conn, err = new(network.Dialer).DialContext(ctx, "unix", path)
 		return err
 	})
 	return conn, err
@@ -86,6 +90,6 @@ func overSocket(ctx context.Context) bool {
 	if conn == nil {
 		return false
 	}
-	_, isUnix := conn.Conn.(*net.UnixConn)
+	_, isUnix := conn.LocalAddr().(*net.UnixAddr)
 	return isUnix
 }

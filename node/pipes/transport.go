@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -52,7 +53,7 @@ func newTransport(sink meta.PipeSink) *http.Transport {
 		tlsConfig.RootCAs.AppendCertsFromPEM([]byte(sink.CA))
 	}
 	timeout := limitsOf(sink).callTimeout
-	dialer := &net.Dialer{
+	dialer := &network.Dialer{
 		Timeout: timeout, Control: setUserTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle, Interval: (deadConnTimeout - keepAliveIdle) / 3, Count: 3},
 	}

@@ -44,7 +44,9 @@ func readLayers(t *testing.T) layers {
 }
 
 // basePackages lists the packages that all other packages in layer 0 may import.
-var basePackages = []string{"internal/alloc", "internal/errcode", "internal/id", "internal/printable", "internal/rate", "internal/textfile"}
+var basePackages = []string{
+	"internal/alloc", "internal/errcode", "internal/id", "internal/network", "internal/printable", "internal/rate", "internal/textfile",
+}
 
 // forbiddenDeps holds rules that apply however the layers are arranged: a package must not depend
 // on any of those listed for it, even indirectly.

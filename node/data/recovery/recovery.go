@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -283,7 +283,7 @@ func (h *StoppedHost) listen(ctx context.Context, handler peer.Handler) (done <-
 	}, identity.Peer(), h.log)
 	h.net.Handle(Method, handler)
 
-	l, err := net.Listen("tcp", h.config.Listen(h.config.ServerPort))
+	l, err := network.Listen("tcp", h.config.Listen(h.config.ServerPort))
 	if err != nil {
 		return nil, fmt.Errorf("listen on this host's port (is tnode still running?): %w", err)
 	}

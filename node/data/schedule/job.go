@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // The process of a job, "tnode backup job", reads the Job as JSON from standard input, and is cancelled
@@ -63,7 +63,7 @@ func (j Job) Run(ctx context.Context, socket string, out io.Writer) error {
 	if socket == "" {
 		return j.runChild(ctx, out)
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+	conn, err := new(network.Dialer).DialContext(ctx, "unix", socket)
 	if err != nil {
 		return &Failure{Text: fmt.Sprintf("start the backup service: %v: run systemctl restart tnoded-backup.socket", err), Public: true}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // maxAddresses bounds the address book. Further end points are not remembered.
@@ -43,7 +44,7 @@ type Book struct {
 func Open(dataDir string, log *slog.Logger) *Book {
 	b := &Book{
 		path: filepath.Join(dataDir, "addresses"), log: log, changed: loop.NewWaker(), last: map[string]string{},
-		lookup: net.DefaultResolver.LookupHost, connect: new(net.Dialer).DialContext,
+		lookup: net.DefaultResolver.LookupHost, connect: new(network.Dialer).DialContext,
 	}
 	var saved map[string]string
 	content, err := checkfile.Read(b.path, addressesMagic)
