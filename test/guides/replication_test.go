@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/readme"
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
@@ -80,7 +81,7 @@ func TestReplication(t *testing.T) {
 	g.follow(t, "Check the lag", "lag_ms")
 	g.follow(t, "Compare and repair", "100 rows")
 
-	testsite.Step(t, "one side is down", func(t *testing.T) {
+	bubble.Step(t, "one side is down", func(t *testing.T) {
 		g.follow(t, "Take one cluster offline")
 		g.follow(t, "Take one cluster offline", "stopped")
 		b.Stop()
@@ -92,18 +93,18 @@ func TestReplication(t *testing.T) {
 		g.follow(t, "Resync after a long outage", "Running")
 		converge(t, a, b, 200)
 	})
-	testsite.Step(t, "one side is reinstalled", func(t *testing.T) {
+	bubble.Step(t, "one side is reinstalled", func(t *testing.T) {
 		b.Reinstall(t)
 		b.CopyCA(a.Hosts[0], "b.crt")
 		a.Hosts[0].Run(t, start, "started", "created")
 		converge(t, a, b, 200)
 	})
-	testsite.Step(t, "a conflict", g.conflict)
-	testsite.Step(t, "the schema owner", func(t *testing.T) {
+	bubble.Step(t, "a conflict", g.conflict)
+	bubble.Step(t, "the schema owner", func(t *testing.T) {
 		g.follow(t, "Drop or rename a column", "a.example.com")
 		g.follow(t, "Drop or rename a column", "local")
 	})
-	testsite.Step(t, "other accounts, and removing the pipes", func(t *testing.T) {
+	bubble.Step(t, "other accounts, and removing the pipes", func(t *testing.T) {
 		renew := docs.Command(t, "reference/pipes.md#accounts-of-pipes", "tnode pipe start -i twin")
 		a.Hosts[0].Run(t, readme.WithPassword(renew), "Running")
 		g.follow(t, "Create an account manually")

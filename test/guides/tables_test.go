@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/readme"
-	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
 // runSQL runs statements in the shell of a host, and expects words in their output.
@@ -22,7 +22,7 @@ func TestFirstTasks(t *testing.T) {
 	a, b := site.Hosts[0], site.Hosts[1]
 	statements := func(anchor string) string { return strings.Join(docs.Blocks(t, page+"#"+anchor, "sql"), "") }
 
-	testsite.Step(t, "table and account", func(t *testing.T) {
+	bubble.Step(t, "table and account", func(t *testing.T) {
 		runSQL(t, a, statements("create-a-first-table"), "│ p1     │ quay │", "│ 12.5 │ true    │")
 
 		blocks := docs.Blocks(t, page+"#create-an-account-for-a-program", "sh")
@@ -31,12 +31,12 @@ func TestFirstTasks(t *testing.T) {
 		site.Arbitrator.Run(t, readme.Typing(password, strings.TrimSpace(blocks[1])), `{"code":0`)
 	})
 
-	testsite.Step(t, "retention", func(t *testing.T) {
+	bubble.Step(t, "retention", func(t *testing.T) {
 		const anchor = "set-how-long-rows-are-kept"
 		runSQL(t, a, statements(anchor), strings.TrimSpace(docs.Blocks(t, page+"#"+anchor, "text")[0]))
 	})
 
-	testsite.Step(t, "wrong reading", func(t *testing.T) {
+	bubble.Step(t, "wrong reading", func(t *testing.T) {
 		const section = "guides/data/alter-tables.md#correct-a-wrong-reading"
 		runSQL(t, a, `ALTER DATABASE plant KEEP 36500d;
 			CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE, running BOOL) TAGS (site VARCHAR(20));
@@ -48,7 +48,7 @@ func TestFirstTasks(t *testing.T) {
 		site.AwaitRows(t, "SELECT COUNT(*) AS n, MAX(flow) AS flow, LAST(running) AS running FROM plant.pumps", "n=1", "flow=12.5", "running=true")
 	})
 
-	testsite.Step(t, "time zone", func(t *testing.T) {
+	bubble.Step(t, "time zone", func(t *testing.T) {
 		runSQL(t, a, statements("set-the-time-zone"))
 		awaitOutput(t, b, "tnode settings", "Europe/Berlin")
 		b.Service.Stop()

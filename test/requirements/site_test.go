@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
@@ -23,7 +24,7 @@ type listing = testsite.Listing
 
 const showStreams, positive = testsite.ShowStreams, testsite.Positive
 
-var step, yesterday = testsite.Step, testsite.Yesterday
+var step, yesterday = bubble.Step, testsite.Yesterday
 
 // site lets the tests of this package add commands to a testsite.Site.
 type site struct{ *testsite.Site }

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
@@ -149,6 +150,10 @@ func DialWith(t testing.TB, config client.Config, hosts ...*Process) *client.Cli
 		if config.TryTimeout == defaults.TryTimeout {
 			config.TryTimeout = wait.Limit
 		}
+	}
+
+	if config.Dial == nil && bubble.Inside() {
+		config.Dial = bubble.Dial
 	}
 
 	config.EndPoints = nil

@@ -1,9 +1,12 @@
 // Package testhost runs real hosts inside the test's own process. It is the one host for quick tests.
 //
 // A host is the one that tnode start runs, with its WAL, Raft groups, vnodes, SQL engine and HTTP
-// server. It reads a configuration file and listens on the loopback interface. Package node imports
-// nearly everything, so a test in a package below node must be an external one (package x_test).
+// server. It reads a configuration file and listens on the loopback interface.
 //
+// Start hosts inside bubble.Run. They then have a simulated clock and network, so the test neither waits nor
+// depends on the speed of the machine. Only a test that needs real sockets or subtests starts them outside.
+//
+// Package node imports nearly everything, so a test in a package below node must be an external one (package x_test).
 // If that package also has internal tests, put the tests on a host in its subdirectory hosttest.
 // Otherwise the go command compiles the package's importers again, which takes 10 to 50 CPU seconds.
 //
@@ -11,7 +14,7 @@
 // Stop returns when the ports and the data directory are free.
 //
 // A host can be stopped and started, but not killed or frozen. For crashes, signals and the command
-// line, use package programs. All hosts of a test binary share its heap, clock and environment.
+// line, use package programs. All hosts of a test binary share its heap and environment.
 package testhost
 
 import (
@@ -21,7 +24,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -35,8 +37,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
+	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
@@ -46,6 +50,7 @@ const walSegmentBytes = 1 << 20
 
 func init() {
 	meta.CheapenHashesForTests()
+	replication.Compress([]byte{0})                                 // its first call creates a channel, which must not belong to a bubble
 	if err := os.Setenv(mounts.AllowVolatileEnv, "1"); err != nil { // TMPDIR may be on tmpfs
 		panic(err)
 	}
@@ -185,11 +190,11 @@ func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) (err
 	if err != nil {
 		return fmt.Errorf("open the votes: %w", err)
 	}
-	l, err := net.Listen("tcp", a.Peer)
+	l, err := network.Listen("tcp", a.Peer)
 	if err != nil {
 		return errors.Join(err, store.Log().Close())
 	}
-	statusListener, err := net.Listen("tcp", a.HTTP)
+	statusListener, err := network.Listen("tcp", a.HTTP)
 	if err != nil {
 		return errors.Join(err, l.Close(), store.Log().Close())
 	}

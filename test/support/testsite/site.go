@@ -15,15 +15,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
-// Step runs a subtest that later subtests depend on, and stops the test if it fails. Starting new
-// clusters for each step would be too slow.
-func Step(t *testing.T, name string, run func(*testing.T)) {
-	t.Helper()
-	if !t.Run(name, run) {
-		t.FailNow()
-	}
-}
-
 // A Site is a cluster, represented by the host on which commands are run.
 type Site struct {
 	*programs.Process

@@ -1,7 +1,7 @@
-// Package wait has the one time limit for tests that wait for a condition on the real clock.
+// Package wait has the one time limit for tests that wait for a condition.
 //
-// A test that checks a promised time does not use it. Such a test keeps its own limit and is skipped
-// under -short, so that "make test" passes on a busy machine and "make test-long" runs the test.
+// A test that checks a promised time keeps its own limit. It runs on a simulated clock, or belongs in
+// test/e2e, so that "make test" passes on a busy machine.
 package wait
 
 import (
@@ -26,18 +26,21 @@ func UntilSeen(t testing.TB, what string, cond func() (ok bool, seen string)) {
 	Within(t, Limit, what, cond)
 }
 
-// pollInterval is the pause between two calls of a condition. Many conditions send a statement to a host.
-const pollInterval = 20 * time.Millisecond
+// pause returns the time between two calls of a condition. Many conditions send a statement to a host, so
+// a long wait asks less often. It then ends at most a twentieth late.
+func pause(waited time.Duration) time.Duration {
+	return min(max(waited/20, 20*time.Millisecond), 250*time.Millisecond)
+}
 
 // Within is like UntilSeen with another limit.
 func Within(t testing.TB, limit time.Duration, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
-	for end := time.Now().Add(limit); ; time.Sleep(pollInterval) {
+	for began := time.Now(); ; time.Sleep(pause(time.Since(began))) {
 		ok, seen := cond()
 		if ok {
 			return
 		}
-		if time.Now().After(end) {
+		if time.Since(began) > limit {
 			t.Fatalf("%s: not within %v: %s", what, limit, seen)
 		}
 	}
