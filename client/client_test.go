@@ -16,6 +16,9 @@ import (
 	"time"
 
 	testwait "github.com/tarbitrator/tarbitrator/test/support/wait"
+
+	"github.com/tarbitrator/tarbitrator/internal/network"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 )
 
 // fakeHost is an HTTP server that counts its requests.
@@ -27,12 +30,11 @@ type fakeHost struct {
 func serve(t *testing.T, handler func(w http.ResponseWriter, r *http.Request)) *fakeHost {
 	t.Helper()
 	h := &fakeHost{}
-	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h.Server = bubble.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.requests.Add(1)
 		io.Copy(io.Discard, r.Body)
 		handler(w, r)
 	}))
-	t.Cleanup(h.Close)
 	return h
 }
 
@@ -54,6 +56,7 @@ func dial(t *testing.T, endPoints ...string) *Client {
 	config := DefaultConfig()
 	config.EndPoints = endPoints
 	config.TryTimeout, config.Timeout = testwait.Limit, testwait.Limit
+	config.Dial = network.ClientDial()
 	c, err := New(config)
 	if err != nil {
 		t.Fatal(err)
@@ -113,24 +116,23 @@ func TestFailover(t *testing.T) {
 
 // If a retry times out, the client returns the earlier server error instead of the timeout.
 func TestServerErrorPreferredToTimeout(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: the first response must arrive before the timeout, which needs a quiet machine")
-	}
-	first := true
-	h := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if first {
-			first = false
-			io.WriteString(w, `{"code":11,"desc":"Unable to establish connection: it is cut off"}`)
-			return
+	bubble.Run(t, func(t *testing.T) {
+		first := true
+		h := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if first {
+				first = false
+				io.WriteString(w, `{"code":11,"desc":"Unable to establish connection: it is cut off"}`)
+				return
+			}
+			<-r.Context().Done()
+		})
+		c := dial(t, h.addr())
+		c.config.Timeout = 200 * time.Millisecond
+		_, err := c.Exec(context.Background(), "INSERT INTO t VALUES (1, 1)")
+		if err == nil || !strings.Contains(err.Error(), "it is cut off") {
+			t.Errorf("got %v, want the earlier server error", err)
 		}
-		<-r.Context().Done()
 	})
-	c := dial(t, h.addr())
-	c.config.Timeout = 200 * time.Millisecond
-	_, err := c.Exec(context.Background(), "INSERT INTO t VALUES (1, 1)")
-	if err == nil || !strings.Contains(err.Error(), "it is cut off") {
-		t.Errorf("got %v, want the earlier server error", err)
-	}
 }
 
 func TestRefusalIsFinal(t *testing.T) {
@@ -165,50 +167,51 @@ func TestCells(t *testing.T) {
 func TestCrashingStatementIsRetriedOnce(t *testing.T) {
 	for name, count := range map[string]int{"one host": 1, "three hosts": 3} {
 		t.Run(name, func(t *testing.T) {
-			var requests atomic.Int64
-			var endPoints []string
-			for range count {
-				endPoints = append(endPoints, serve(t, func(w http.ResponseWriter, r *http.Request) {
-					if r.Method == http.MethodPost { // a ping crashes no host
-						requests.Add(1)
-						hangUp(w, r)
-					}
-				}).addr())
-			}
-			_, err := dial(t, endPoints...).Query(context.Background(), "SELECT * FROM everything")
-			if err == nil || !strings.Contains(err.Error(), "not retried") {
-				t.Errorf("got %v, want a 'not retried' error", err)
-			}
-			if n := requests.Load(); n != 2 {
-				t.Errorf("it ran %d times, want twice", n)
-			}
+			bubble.Run(t, func(t *testing.T) {
+				var requests atomic.Int64
+				var endPoints []string
+				for range count {
+					endPoints = append(endPoints, serve(t, func(w http.ResponseWriter, r *http.Request) {
+						if r.Method == http.MethodPost { // a ping crashes no host
+							requests.Add(1)
+							hangUp(w, r)
+						}
+					}).addr())
+				}
+				_, err := dial(t, endPoints...).Query(context.Background(), "SELECT * FROM everything")
+				if err == nil || !strings.Contains(err.Error(), "not retried") {
+					t.Errorf("got %v, want a 'not retried' error", err)
+				}
+				if n := requests.Load(); n != 2 {
+					t.Errorf("it ran %d times, want twice", n)
+				}
+			})
 		})
 	}
 	t.Run("slowly", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("-short: each request must arrive before TryTimeout, which needs a quiet machine")
-		}
-		var hosts []*fakeHost
-		var endPoints []string
-		for range 2 {
-			dying := make(chan struct{})
-			h := serve(t, func(_ http.ResponseWriter, r *http.Request) {
-				<-r.Context().Done()
-				close(dying)
-			})
-			go func() {
-				<-dying
-				h.CloseClientConnections()
-				h.Listener.Close()
-			}()
-			hosts, endPoints = append(hosts, h), append(endPoints, h.addr())
-		}
-		c := dial(t, endPoints...)
-		c.config.TryTimeout = 50 * time.Millisecond
-		_, err := c.Query(context.Background(), "SELECT * FROM everything")
-		if err == nil || !strings.Contains(err.Error(), "not retried") || hosts[0].requests.Load() != 1 {
-			t.Errorf("got %v, want a 'not retried' error and one request to the first host", err)
-		}
+		bubble.Run(t, func(t *testing.T) {
+			var hosts []*fakeHost
+			var endPoints []string
+			for range 2 {
+				dying := make(chan struct{})
+				h := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+					<-r.Context().Done()
+					close(dying)
+				})
+				go func() {
+					<-dying
+					h.CloseClientConnections()
+					h.Listener.Close()
+				}()
+				hosts, endPoints = append(hosts, h), append(endPoints, h.addr())
+			}
+			c := dial(t, endPoints...)
+			c.config.TryTimeout = 50 * time.Millisecond
+			_, err := c.Query(context.Background(), "SELECT * FROM everything")
+			if err == nil || !strings.Contains(err.Error(), "not retried") || hosts[0].requests.Load() != 1 {
+				t.Errorf("got %v, want a 'not retried' error and one request to the first host", err)
+			}
+		})
 	})
 }
 
@@ -304,28 +307,30 @@ func unavailable(body string) func(http.ResponseWriter, *http.Request) {
 // If a host has not been admitted to a cluster, the client retries only briefly, and fails over to
 // another host if there is one.
 func TestHostWithoutCluster(t *testing.T) {
-	lone := serve(t, unavailable(noClusterBody))
-	_, err := dial(t, lone.addr()).Query(context.Background(), "SELECT 1")
-	var refused *Error
-	if !errors.As(err, &refused) || refused.Code != CodeNoDnode || !strings.HasPrefix(err.Error(), "Dnode does not exist") {
-		t.Errorf("got %v, want the server's error", err)
-	}
-	good := serve(t, respondWith(affectedRowsBody))
-	if _, err := dial(t, lone.addr(), good.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
-		t.Errorf("with another host: %v", err)
-	}
-	// The host is admitted while the client retries.
-	var requests atomic.Int64
-	late := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if requests.Add(1) < 5 {
-			unavailable(noClusterBody)(w, r)
-			return
+	bubble.Run(t, func(t *testing.T) {
+		lone := serve(t, unavailable(noClusterBody))
+		_, err := dial(t, lone.addr()).Query(context.Background(), "SELECT 1")
+		var refused *Error
+		if !errors.As(err, &refused) || refused.Code != CodeNoDnode || !strings.HasPrefix(err.Error(), "Dnode does not exist") {
+			t.Errorf("got %v, want the server's error", err)
 		}
-		respondWith(affectedRowsBody)(w, r)
+		good := serve(t, respondWith(affectedRowsBody))
+		if _, err := dial(t, lone.addr(), good.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
+			t.Errorf("with another host: %v", err)
+		}
+		// The host is admitted while the client retries.
+		var requests atomic.Int64
+		late := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if requests.Add(1) < 5 {
+				unavailable(noClusterBody)(w, r)
+				return
+			}
+			respondWith(affectedRowsBody)(w, r)
+		})
+		if _, err := dial(t, late.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
+			t.Errorf("host admitted during the retries: %v", err)
+		}
 	})
-	if _, err := dial(t, late.addr()).Exec(context.Background(), "CREATE DATABASE d"); err != nil {
-		t.Errorf("host admitted during the retries: %v", err)
-	}
 }
 
 // TryTimeout does not apply to a statement that is not idempotent, because the statement cannot be
@@ -348,20 +353,22 @@ func TestSlowAndNotRepeatable(t *testing.T) {
 
 // A query that outlasts TryTimeout eventually succeeds, because the attempt timeout grows.
 func TestSlowQuery(t *testing.T) {
-	slow := func() *fakeHost {
-		return serve(t, func(w http.ResponseWriter, r *http.Request) {
-			select {
-			case <-time.After(400 * time.Millisecond):
-				respondWith(affectedRowsBody)(w, r)
-			case <-r.Context().Done():
-			}
-		})
-	}
-	c := dial(t, slow().addr(), slow().addr())
-	c.config.TryTimeout = 50 * time.Millisecond
-	if _, err := c.Query(context.Background(), "SELECT 1"); err != nil {
-		t.Errorf("got %v, want success", err)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		slow := func() *fakeHost {
+			return serve(t, func(w http.ResponseWriter, r *http.Request) {
+				select {
+				case <-time.After(400 * time.Millisecond):
+					respondWith(affectedRowsBody)(w, r)
+				case <-r.Context().Done():
+				}
+			})
+		}
+		c := dial(t, slow().addr(), slow().addr())
+		c.config.TryTimeout = 50 * time.Millisecond
+		if _, err := c.Query(context.Background(), "SELECT 1"); err != nil {
+			t.Errorf("got %v, want success", err)
+		}
+	})
 }
 
 func TestRepeatable(t *testing.T) {

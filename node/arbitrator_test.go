@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -57,68 +58,71 @@ func checkFails(t *testing.T, c *client.Client, statement, want string) {
 
 // TestUnknownArbitratorGetsNoVote puts an empty arbitrator at the address of the enrolled one.
 func TestUnknownArbitratorGetsNoVote(t *testing.T) {
-	t.Parallel()
-	arb, a, b, c := testhost.PairWithTable(t)
-	enrolled := arb.Fingerprint().String()
-	replaceArbitrator(t, arb)
-	accept := awaitTrustAdvice(t, c, arb)
-	checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR '"+enrolled+"'", "has another fingerprint")
-	checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR '"+strings.Repeat("0", 32)+"'", "invalid fingerprint")
-	checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR 'w'", "invalid fingerprint")
-	programs.Query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+"'") // the address alone accepts nothing
+	bubble.Run(t, func(t *testing.T) {
+		arb, a, b, c := testhost.PairWithTable(t)
+		enrolled := arb.Fingerprint().String()
+		replaceArbitrator(t, arb)
+		accept := awaitTrustAdvice(t, c, arb)
+		checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR '"+enrolled+"'", "has another fingerprint")
+		checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR '"+strings.Repeat("0", 32)+"'", "invalid fingerprint")
+		checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR 'w'", "invalid fingerprint")
+		programs.Query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+"'") // the address alone accepts nothing
 
-	b.Stop()
-	onA := dial(t, a)
-	await(t, "no group has a leader", func() bool { return programs.ColumnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
-	checkServesNoCluster(t, arb)
+		b.Stop()
+		onA := dial(t, a)
+		await(t, "no group has a leader", func() bool { return programs.ColumnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
+		checkServesNoCluster(t, arb)
 
-	b.Start()
-	query(t, c, accept)
-	awaitVotes(t, arb, 3)
-	programs.AwaitIdle(t, c)
-	b.Stop()
-	programs.InsertRows(t, onA, 0, 5)
+		b.Start()
+		query(t, c, accept)
+		awaitVotes(t, arb, 3)
+		programs.AwaitIdle(t, c)
+		b.Stop()
+		programs.InsertRows(t, onA, 0, 5)
+	})
 }
 
 func TestUnknownSpareGetsNoVote(t *testing.T) {
-	t.Parallel()
-	arb, _, _, c := testhost.Pair(t)
-	spare := testhost.NewArbitrator(t).Start()
-	query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+","+spare.Peer+"'")
-	bothReady := func() bool {
-		return strings.Join(programs.Column(t, query(t, c, "SHOW ARBITRATORS"), "status"), " ") == "ready ready"
-	}
-	await(t, "the spare is ready", bothReady)
-	replaceArbitrator(t, spare)
-	accept := awaitTrustAdvice(t, c, spare)
-	checkServesNoCluster(t, spare)
-	query(t, c, accept)
-	await(t, "the new spare is ready", bothReady)
-	if got := programs.Column(t, query(t, c, "SHOW ARBITRATORS"), "end_point"); got[0] != arb.Peer {
-		t.Errorf("the arbitrators are %q, want %s to stay active", got, arb.Peer)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		arb, _, _, c := testhost.Pair(t)
+		spare := testhost.NewArbitrator(t).Start()
+		query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+","+spare.Peer+"'")
+		bothReady := func() bool {
+			return strings.Join(programs.Column(t, query(t, c, "SHOW ARBITRATORS"), "status"), " ") == "ready ready"
+		}
+		await(t, "the spare is ready", bothReady)
+		replaceArbitrator(t, spare)
+		accept := awaitTrustAdvice(t, c, spare)
+		checkServesNoCluster(t, spare)
+		query(t, c, accept)
+		await(t, "the new spare is ready", bothReady)
+		if got := programs.Column(t, query(t, c, "SHOW ARBITRATORS"), "end_point"); got[0] != arb.Peer {
+			t.Errorf("the arbitrators are %q, want %s to stay active", got, arb.Peer)
+		}
+	})
 }
 
 // TestKeyedArbitratorIsAccepted gives running hosts the key of a new arbitrator. Later replacements need no command.
 func TestKeyedArbitratorIsAccepted(t *testing.T) {
-	t.Parallel()
-	arb, a, _, c := testhost.PairWithTable(t)
-	key, err := os.ReadFile(arb.RequireKey(""))
-	if err != nil {
-		t.Fatal(err)
-	}
-	replaceArbitrator(t, arb)
-	root := testhost.DialSocket(t, a)
-	if err := root.SetSetting(t.Context(), "arbitratorKey", "/etc/tnode/enrol.key"); err == nil {
-		t.Error("a path was accepted as the key")
-	}
-	if err := root.SetSetting(t.Context(), "arbitratorKey", strings.TrimSpace(string(key))); err != nil {
-		t.Fatal(err)
-	}
-	awaitVotes(t, arb, 3)
-	programs.AwaitIdle(t, c)
-	replaceArbitrator(t, arb)
-	awaitVotes(t, arb, 3)
+	bubble.Run(t, func(t *testing.T) {
+		arb, a, _, c := testhost.PairWithTable(t)
+		key, err := os.ReadFile(arb.RequireKey(""))
+		if err != nil {
+			t.Fatal(err)
+		}
+		replaceArbitrator(t, arb)
+		root := testhost.DialSocket(t, a)
+		if err := root.SetSetting(t.Context(), "arbitratorKey", "/etc/tnode/enrol.key"); err == nil {
+			t.Error("a path was accepted as the key")
+		}
+		if err := root.SetSetting(t.Context(), "arbitratorKey", strings.TrimSpace(string(key))); err != nil {
+			t.Fatal(err)
+		}
+		awaitVotes(t, arb, 3)
+		programs.AwaitIdle(t, c)
+		replaceArbitrator(t, arb)
+		awaitVotes(t, arb, 3)
+	})
 }
 
 // copyArbitrator restarts p, and returns a function that puts its directory back to the state before that. connected
@@ -168,79 +172,83 @@ func awaitSuccessor(t *testing.T, p *programs.Process, former id.UUID) {
 
 // TestArbitratorThatLostWritesVotesAgain has no enrolment key. The card loses writes twice.
 func TestArbitratorThatLostWritesVotesAgain(t *testing.T) {
-	t.Parallel()
-	arb, a, b, c := testhost.PairWithTable(t)
-	for range 2 {
-		former := arb.Fingerprint()
-		copyArbitrator(t, arb, func() { awaitHosts(t, arb) })()
-		awaitSuccessor(t, arb, former)
-		awaitVotes(t, arb, 3)
+	bubble.Run(t, func(t *testing.T) {
+		arb, a, b, c := testhost.PairWithTable(t)
+		for range 2 {
+			former := arb.Fingerprint()
+			copyArbitrator(t, arb, func() { awaitHosts(t, arb) })()
+			awaitSuccessor(t, arb, former)
+			awaitVotes(t, arb, 3)
+			programs.AwaitIdle(t, c)
+		}
+
+		for _, h := range []*programs.Process{a, b} {
+			h.Stop()
+			h.Start()
+			programs.AwaitInSync(t, c)
+		}
+		awaitCell(t, c, "SHOW ALARMS", "description", "the arbitrator at "+arb.Peer+" has lost synced writes")
+		awaitCell(t, c, "SHOW ALARMS", "action", "memory card")
+
 		programs.AwaitIdle(t, c)
-	}
-
-	for _, h := range []*programs.Process{a, b} {
-		h.Stop()
-		h.Start()
-		programs.AwaitInSync(t, c)
-	}
-	awaitCell(t, c, "SHOW ALARMS", "description", "the arbitrator at "+arb.Peer+" has lost synced writes")
-	awaitCell(t, c, "SHOW ALARMS", "action", "memory card")
-
-	programs.AwaitIdle(t, c)
-	a.Stop()
-	programs.InsertRows(t, dial(t, b), 0, 5)
+		a.Stop()
+		programs.InsertRows(t, dial(t, b), 0, 5)
+	})
 }
 
 // TestOnlyTheRecordedArbitratorEndorses lets a copy of an earlier identity take the address again.
 func TestOnlyTheRecordedArbitratorEndorses(t *testing.T) {
-	t.Parallel()
-	arb, _, _, c := testhost.PairWithTable(t)
-	first := arb.Fingerprint()
-	revert := copyArbitrator(t, arb, func() { awaitHosts(t, arb) })
-	revert()
-	awaitSuccessor(t, arb, first)
-	awaitVotes(t, arb, 3)
-	programs.AwaitIdle(t, c)
+	bubble.Run(t, func(t *testing.T) {
+		arb, _, _, c := testhost.PairWithTable(t)
+		first := arb.Fingerprint()
+		revert := copyArbitrator(t, arb, func() { awaitHosts(t, arb) })
+		revert()
+		awaitSuccessor(t, arb, first)
+		awaitVotes(t, arb, 3)
+		programs.AwaitIdle(t, c)
 
-	// The copy resets itself once more, so it is a second successor of the first identity.
-	revert()
-	arb.Stop()
-	files, err := wal.DirFS(filepath.Join(arb.Dir, "data"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	store, err := arbitrator.OpenStore(files, arbitrator.StoreOptions())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(store.Reinitialize(), store.Log().Close()); err != nil {
-		t.Fatal(err)
-	}
-	arb.Start()
+		// The copy resets itself once more, so it is a second successor of the first identity.
+		revert()
+		arb.Stop()
+		files, err := wal.DirFS(filepath.Join(arb.Dir, "data"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		store, err := arbitrator.OpenStore(files, arbitrator.StoreOptions())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(store.Reinitialize(), store.Log().Close()); err != nil {
+			t.Fatal(err)
+		}
+		arb.Start()
 
-	awaitTrustAdvice(t, c, arb)
-	checkServesNoCluster(t, arb)
+		awaitTrustAdvice(t, c, arb)
+		checkServesNoCluster(t, arb)
+	})
 }
 
 func TestSpareThatLostWritesIsAccepted(t *testing.T) {
-	t.Parallel()
-	arb, _, _, c := testhost.Pair(t)
-	spare := testhost.NewArbitrator(t).Start()
-	query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+","+spare.Peer+"'")
-	awaitHosts(t, spare)
+	bubble.Run(t, func(t *testing.T) {
+		arb, _, _, c := testhost.Pair(t)
+		spare := testhost.NewArbitrator(t).Start()
+		query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+","+spare.Peer+"'")
+		awaitHosts(t, spare)
 
-	former := spare.Fingerprint()
-	copyArbitrator(t, spare, func() { awaitHosts(t, spare) })()
-	awaitSuccessor(t, spare, former)
-	awaitCell(t, c, "SHOW ALARMS", "description", "the arbitrator at "+spare.Peer+" has lost synced writes")
+		former := spare.Fingerprint()
+		copyArbitrator(t, spare, func() { awaitHosts(t, spare) })()
+		awaitSuccessor(t, spare, former)
+		awaitCell(t, c, "SHOW ALARMS", "description", "the arbitrator at "+spare.Peer+" has lost synced writes")
+	})
 }
 
 // TestSecondClusterGetsRemedies starts another cluster with an arbitrator that has no key.
 func TestSecondClusterGetsRemedies(t *testing.T) {
-	t.Parallel()
-	arb, _, _, _ := testhost.PairWithTable(t)
-	second := testhost.NewHost(t, "", arb.Peer).Start()
-	second.AwaitLog("run tarbitrator key there, and then the command that it prints; if its cluster no longer exists, run tarbitrator forget")
-	_, c := testhost.Single(t)
-	checkFails(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+"'", "serves only its first cluster")
+	bubble.Run(t, func(t *testing.T) {
+		arb, _, _, _ := testhost.PairWithTable(t)
+		second := testhost.NewHost(t, "", arb.Peer).Start()
+		second.AwaitLog("run tarbitrator key there, and then the command that it prints; if its cluster no longer exists, run tarbitrator forget")
+		_, c := testhost.Single(t)
+		checkFails(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+"'", "serves only its first cluster")
+	})
 }

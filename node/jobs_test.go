@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -27,31 +28,33 @@ func startPairWithPumps(t *testing.T) *testhost.Cluster {
 }
 
 func TestSplitKeepsRowsWrittenMeanwhile(t *testing.T) {
-	t.Parallel()
-	c := startPairWithPumps(t)
-	c.Exec("ALTER DATABASE d VGROUPS 4")
-	rounds := 1
-	await(t, "four vgroups serve", func() bool {
+	bubble.Run(t, func(t *testing.T) {
+		c := startPairWithPumps(t)
+		c.Exec("ALTER DATABASE d VGROUPS 4")
+		rounds := 1
+		await(t, "four vgroups serve", func() bool {
+			insertPumps(c, rounds)
+			rounds++
+			return c.Column("SHOW CLUSTER DATABASES", "vgroups")[0] == "4"
+		})
 		insertPumps(c, rounds)
 		rounds++
-		return c.Column("SHOW CLUSTER DATABASES", "vgroups")[0] == "4"
-	})
-	insertPumps(c, rounds)
-	rounds++
-	for p := range 8 {
-		if n := c.Int(fmt.Sprint("SELECT COUNT(*) FROM d.p", p)); n != int64(rounds) {
-			t.Errorf("table %d has %d rows, want %d", p, n, rounds)
+		for p := range 8 {
+			if n := c.Int(fmt.Sprint("SELECT COUNT(*) FROM d.p", p)); n != int64(rounds) {
+				t.Errorf("table %d has %d rows, want %d", p, n, rounds)
+			}
 		}
-	}
+	})
 }
 
 func TestEqualReplicasPassTheComparison(t *testing.T) {
-	t.Parallel()
-	c := startPairWithPumps(t)
-	began := time.Now()
-	c.Exec("ALTER CLUSTER COMPARE REPLICAS")
-	await(t, "the comparison passes", func() bool {
-		s, err := c.Client.Status(t.Context(), c.Hosts[1].HTTP)
-		return err == nil && !s.Comparing && s.ComparisonPassed.After(began)
+	bubble.Run(t, func(t *testing.T) {
+		c := startPairWithPumps(t)
+		began := time.Now()
+		c.Exec("ALTER CLUSTER COMPARE REPLICAS")
+		await(t, "the comparison passes", func() bool {
+			s, err := c.Client.Status(t.Context(), c.Hosts[1].HTTP)
+			return err == nil && !s.Comparing && s.ComparisonPassed.After(began)
+		})
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"math"
-	"net"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -18,8 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -73,7 +74,7 @@ func takeOverIn(t *testing.T, c *testhost.Cluster, prepare func(*liar)) *liar {
 	l.Net = peer.NewNet(cfg, peer.Identity{Cluster: l.cluster, Host: 7}, slog.New(slog.DiscardHandler))
 	prepare(l)
 
-	listener, err := net.Listen("tcp", l.Arbitrator.Peer)
+	listener, err := network.Listen("tcp", l.Arbitrator.Peer)
 	vtest.Must(t, err)
 	t.Cleanup(loop.Go(t.Context(), func(ctx context.Context) { _ = l.Run(ctx, listener) }))
 	return l
@@ -105,177 +106,183 @@ func (l *liar) countLog(text string) int {
 var openCalls = []string{"clock", "cluster.invite", "cluster.join", "cluster.lookup", "host.probe"}
 
 func TestOnlyMembersReachTheCalls(t *testing.T) {
-	t.Parallel()
-	reachedByCaller := func(calls []string, call func(method string) error) (reached []string) {
-		for _, method := range calls {
-			if err := call(method); !errors.Is(err, peer.ErrNoMethod) {
-				reached = append(reached, method)
-			}
-		}
-		return reached
-	}
-
-	// While one host is down, the other one asks the arbitrator about it. The liar calls back on that connection.
-	calledBack := make(chan []string, 1)
-	l := takeOver(t, func(l *liar) {
-		l.HandleAll(peer.CallSighting, func(ctx context.Context, from peer.Remote, _ []byte) ([]byte, error) {
-			reached := reachedByCaller(l.Services(0).Calls, func(method string) error {
-				_, err := l.Call(ctx, from.UUID, method, []byte("{}"))
-				return err
-			})
-			if ctx.Err() == nil { // otherwise the host has given up, and will ask again
-				select {
-				case calledBack <- reached:
-				default:
+	bubble.Run(t, func(t *testing.T) {
+		reachedByCaller := func(calls []string, call func(method string) error) (reached []string) {
+			for _, method := range calls {
+				if err := call(method); !errors.Is(err, peer.ErrNoMethod) {
+					reached = append(reached, method)
 				}
 			}
-			return []byte("{}"), nil
+			return reached
+		}
+
+		// While one host is down, the other one asks the arbitrator about it. The liar calls back on that connection.
+		calledBack := make(chan []string, 1)
+		l := takeOver(t, func(l *liar) {
+			l.HandleAll(peer.CallSighting, func(ctx context.Context, from peer.Remote, _ []byte) ([]byte, error) {
+				reached := reachedByCaller(l.Services(0).Calls, func(method string) error {
+					_, err := l.Call(ctx, from.UUID, method, []byte("{}"))
+					return err
+				})
+				if ctx.Err() == nil { // otherwise the host has given up, and will ask again
+					select {
+					case calledBack <- reached:
+					default:
+					}
+				}
+				return []byte("{}"), nil
+			})
 		})
-	})
 
-	calls := l.Services(0).Calls
-	if len(calls) < 30 {
-		t.Fatalf("the host lists only the calls %q", calls)
-	}
-	got := reachedByCaller(calls, func(method string) error {
-		_, err := l.CallAddr(t.Context(), l.Hosts[0].Peer, peer.Secret{}, method, []byte("{}"))
-		return err
-	})
-	expect.Equal(t, got, openCalls, "calls that a stranger reaches")
+		calls := l.Services(0).Calls
+		if len(calls) < 30 {
+			t.Fatalf("the host lists only the calls %q", calls)
+		}
+		got := reachedByCaller(calls, func(method string) error {
+			_, err := l.CallAddr(t.Context(), l.Hosts[0].Peer, peer.Secret{}, method, []byte("{}"))
+			return err
+		})
+		expect.Equal(t, got, openCalls, "calls that a stranger reaches")
 
-	l.hosts()
-	l.Hosts[1].Stop()
-	programs.Await(t, "the host calls the arbitrator", func() bool { return len(calledBack) > 0 })
-	expect.Equal(t, <-calledBack, nil, "calls that the arbitrator reaches")
+		l.hosts()
+		l.Hosts[1].Stop()
+		programs.Await(t, "the host calls the arbitrator", func() bool { return len(calledBack) > 0 })
+		expect.Equal(t, <-calledBack, nil, "calls that the arbitrator reaches")
+	})
 }
 
 func TestArbitratorCannotCondemn(t *testing.T) {
-	t.Parallel()
-	l := takeOver(t, func(*liar) {})
-	links := l.hosts()
+	bubble.Run(t, func(t *testing.T) {
+		l := takeOver(t, func(*liar) {})
+		links := l.hosts()
 
-	// A dnode that never joins is not connected, but it cannot have continued without the others.
-	programs.Query(t, programs.DialSocket(t, l.Hosts[0]), "CREATE DNODE '"+programs.LocalAddr(programs.FreePort(t))+"'")
-	programs.Await(t, "both hosts know the third dnode", func() bool {
-		return len(l.Services(0).Cluster.View().Dnodes) == 3 && len(l.Services(1).Cluster.View().Dnodes) == 3
+		// A dnode that never joins is not connected, but it cannot have continued without the others.
+		programs.Query(t, programs.DialSocket(t, l.Hosts[0]), "CREATE DNODE '"+programs.LocalAddr(programs.FreePort(t))+"'")
+		programs.Await(t, "both hosts know the third dnode", func() bool {
+			return len(l.Services(0).Cluster.View().Dnodes) == 3 && len(l.Services(1).Cluster.View().Dnodes) == 3
+		})
+
+		l.verdict.Store(new(peer.AbandonedPrefix + " on b"))
+		for _, k := range links {
+			l.Close(k.Remote)
+		}
+		for _, h := range l.Hosts {
+			h.AwaitLog("ignoring the arbitrator's report of a stale data directory")
+		}
+		l.checkServes()
+
+		// Without the other host, the verdict may be true. The stale mark is the arbitrator's, which an operator can override.
+		l.Hosts[1].Stop()
+		l.Hosts[0].AwaitLog("found by the arbitrator: " + peer.AbandonedPrefix)
 	})
-
-	l.verdict.Store(new(peer.AbandonedPrefix + " on b"))
-	for _, k := range links {
-		l.Close(k.Remote)
-	}
-	for _, h := range l.Hosts {
-		h.AwaitLog("ignoring the arbitrator's report of a stale data directory")
-	}
-	l.checkServes()
-
-	// Without the other host, the verdict may be true. The stale mark is the arbitrator's, which an operator can override.
-	l.Hosts[1].Stop()
-	l.Hosts[0].AwaitLog("found by the arbitrator: " + peer.AbandonedPrefix)
 }
 
 // A single host needs no witness, so it starts without the arbitrator's admission. It dials the arbitrator when a second host joins.
 func TestArbitratorCannotCondemnWhenFirstNeeded(t *testing.T) {
-	t.Parallel()
-	c := testhost.StartPair(t)
-	a := c.Hosts[0]
-	c.Exec("DROP DNODE 2")
-	programs.Await(t, "the cached View has no witness", func() bool {
-		v, err := record.LoadView(filepath.Join(a.Dir, "data"))
-		return err == nil && len(v.CurrentDnodes()) == 1 && !v.NeedsArbitrator()
-	})
-	c.Hosts[1].Stop()
-	a.Stop()
-	programs.AwaitServing(t, a.Start())
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.StartPair(t)
+		a := c.Hosts[0]
+		c.Exec("DROP DNODE 2")
+		programs.Await(t, "the cached View has no witness", func() bool {
+			v, err := record.LoadView(filepath.Join(a.Dir, "data"))
+			return err == nil && len(v.CurrentDnodes()) == 1 && !v.NeedsArbitrator()
+		})
+		c.Hosts[1].Stop()
+		a.Stop()
+		programs.AwaitServing(t, a.Start())
 
-	takeOverIn(t, c, func(l *liar) { l.verdict.Store(new("stale")) })
-	onA, b := programs.Dial(t, a), c.AddHost()
-	programs.Admit(t, a, b)
-	b.Start()
-	a.AwaitLog("ignoring the arbitrator's report of a stale data directory")
-	programs.Query(t, onA, "CREATE DATABASE d REPLICA 1")
+		takeOverIn(t, c, func(l *liar) { l.verdict.Store(new("stale")) })
+		onA, b := programs.Dial(t, a), c.AddHost()
+		programs.Admit(t, a, b)
+		b.Start()
+		a.AwaitLog("ignoring the arbitrator's report of a stale data directory")
+		programs.Query(t, onA, "CREATE DATABASE d REPLICA 1")
+	})
 }
 
 func TestArbitratorCannotEndTermsOrFillTheLog(t *testing.T) {
-	t.Parallel()
-	l := takeOver(t, func(*liar) {})
+	bubble.Run(t, func(t *testing.T) {
+		l := takeOver(t, func(*liar) {})
 
-	var lies []peer.Message
-	for g := range id.Group(4) {
-		for from := range id.Replica(5) {
-			for to := range id.Replica(3) {
-				short := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(from)), To: new(uint64(to)), Context: []byte{1}}
-				lies = append(lies,
-					peer.Message{Kind: peer.KindAnswer, Group: g, From: from, To: to, Answer: &peer.Answer{Term: math.MaxUint64}},
-					peer.Message{Kind: peer.KindRaft, Group: g, From: from, To: to, Raft: short},
-					peer.Message{Kind: peer.KindRefusal, Group: g, From: from, To: to, Refusal: peer.WrongWitness},
-					peer.Message{Kind: peer.KindRefusal, Group: g, From: from, To: to, Refusal: peer.UnknownGroup})
+		var lies []peer.Message
+		for g := range id.Group(4) {
+			for from := range id.Replica(5) {
+				for to := range id.Replica(3) {
+					short := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(from)), To: new(uint64(to)), Context: []byte{1}}
+					lies = append(lies,
+						peer.Message{Kind: peer.KindAnswer, Group: g, From: from, To: to, Answer: &peer.Answer{Term: math.MaxUint64}},
+						peer.Message{Kind: peer.KindRaft, Group: g, From: from, To: to, Raft: short},
+						peer.Message{Kind: peer.KindRefusal, Group: g, From: from, To: to, Refusal: peer.WrongWitness},
+						peer.Message{Kind: peer.KindRefusal, Group: g, From: from, To: to, Refusal: peer.UnknownGroup})
+				}
 			}
 		}
-	}
 
-	// The last message of the flood shows in the status, so the hosts have then handled all others.
-	for _, k := range l.hosts() {
-		for range 20 {
-			expect.Equal(t, l.SendTo(l.cluster, k.Remote.UUID, peer.Beats, lies), true)
+		// The last message of the flood shows in the status, so the hosts have then handled all others.
+		for _, k := range l.hosts() {
+			for range 20 {
+				expect.Equal(t, l.SendTo(l.cluster, k.Remote.UUID, peer.Beats, lies), true)
+			}
 		}
-	}
-	l.SetAlerting(peer.AlertingFails)
-	programs.AwaitCell(t, l.Client, "SHOW ALARMS", "code", "ALERT_FAILS")
+		l.SetAlerting(peer.AlertingFails)
+		programs.AwaitCell(t, l.Client, "SHOW ALARMS", "code", "ALERT_FAILS")
 
-	l.checkServes()
-	expect.Equal(t, l.countLog("group stopped after a fault"), 0)
-	if refusals, terms := l.countLog("request refused by the arbitrator"), l.countLog("became leader"); refusals == 0 || refusals > terms {
-		t.Errorf("%d refusals were logged in %d terms", refusals, terms)
-	}
+		l.checkServes()
+		expect.Equal(t, l.countLog("group stopped after a fault"), 0)
+		if refusals, terms := l.countLog("request refused by the arbitrator"), l.countLog("became leader"); refusals == 0 || refusals > terms {
+			t.Errorf("%d refusals were logged in %d terms", refusals, terms)
+		}
+	})
 }
 
 // An arbitrator can endorse any UUID as its successor, so the cluster must also see that directory respond.
 func TestArbitratorCannotNameAnotherSuccessor(t *testing.T) {
-	t.Parallel()
-	l := takeOver(t, func(l *liar) {
-		l.HandleAll(peer.CallLookup, func(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
-			var request struct{ Challenge []byte }
-			if err := json.Unmarshal(body, &request); err != nil {
-				return nil, err
-			}
-			endorsement, err := l.key.Endorse(from.UUID, request.Challenge)
-			if err != nil {
-				return nil, err
-			}
-			return json.Marshal(map[string]any{"witness": from.UUID.String(), "endorsement": endorsement})
+	bubble.Run(t, func(t *testing.T) {
+		l := takeOver(t, func(l *liar) {
+			l.HandleAll(peer.CallLookup, func(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
+				var request struct{ Challenge []byte }
+				if err := json.Unmarshal(body, &request); err != nil {
+					return nil, err
+				}
+				endorsement, err := l.key.Endorse(from.UUID, request.Challenge)
+				if err != nil {
+					return nil, err
+				}
+				return json.Marshal(map[string]any{"witness": from.UUID.String(), "endorsement": endorsement})
+			})
 		})
-	})
 
-	// The master asks who is at the address only while it has no link.
-	links := l.hosts()
-	l.verdict.Store(new("stale"))
-	for _, k := range links {
-		l.Close(k.Remote)
-	}
-	programs.Await(t, "the master rejects the response", func() bool { return l.countLog("names another directory than its sender") > 0 })
-	expect.Equal(t, l.Services(0).Cluster.View().Arbitrator.UUID, l.key.UUID())
-	l.checkServes()
+		// The master asks who is at the address only while it has no link.
+		links := l.hosts()
+		l.verdict.Store(new("stale"))
+		for _, k := range links {
+			l.Close(k.Remote)
+		}
+		programs.Await(t, "the master rejects the response", func() bool { return l.countLog("names another directory than its sender") > 0 })
+		expect.Equal(t, l.Services(0).Cluster.View().Arbitrator.UUID, l.key.UUID())
+		l.checkServes()
+	})
 }
 
 // An arbitrator that refuses each new witness makes the mnode replace it without end.
 func TestArbitratorCannotKeepTheMnodeBusy(t *testing.T) {
-	t.Parallel()
-	l := takeOver(t, func(l *liar) {
-		l.respond = func(m peer.Message) peer.Message {
-			if m.Kind == peer.KindRetire {
-				return peer.Message{Kind: peer.KindRetired, Group: m.Group, From: m.To, Enroll: m.Enroll}
+	bubble.Run(t, func(t *testing.T) {
+		l := takeOver(t, func(l *liar) {
+			l.respond = func(m peer.Message) peer.Message {
+				if m.Kind == peer.KindRetire {
+					return peer.Message{Kind: peer.KindRetired, Group: m.Group, From: m.To, Enroll: m.Enroll}
+				}
+				return peer.Message{Kind: peer.KindRefusal, Group: m.Group, From: m.To, To: m.From, Refusal: peer.Retired}
 			}
-			return peer.Message{Kind: peer.KindRefusal, Group: m.Group, From: m.To, To: m.From, Refusal: peer.Retired}
+		})
+
+		programs.Await(t, "the master gives up", func() bool {
+			l.checkServes() // an idle group would send no feed to refuse
+			return l.countLog("the arbitrator loses its votes too often") > 0
+		})
+		group := l.Services(0).Cluster.View().Vgroups("d")[0]
+		if group.NextReplica > 20 {
+			t.Errorf("the vgroup has used %d replica IDs", group.NextReplica)
 		}
 	})
-
-	programs.Await(t, "the master gives up", func() bool {
-		l.checkServes() // an idle group would send no feed to refuse
-		return l.countLog("the arbitrator loses its votes too often") > 0
-	})
-	group := l.Services(0).Cluster.View().Vgroups("d")[0]
-	if group.NextReplica > 20 {
-		t.Errorf("the vgroup has used %d replica IDs", group.NextReplica)
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -44,55 +45,54 @@ func makeUnreadable(t *testing.T, h *programs.Process, pattern string) (repair f
 
 // A start waits for each kind of file, and gives nothing up. TestPassingReadError in test/e2e covers the WAL.
 func TestStartOutlastsReadError(t *testing.T) {
-	t.Parallel()
-	_, _, b, c := testhost.PairWithTable(t)
-	programs.InsertRows(t, c, 0, 5)
+	bubble.Run(t, func(t *testing.T) {
+		_, _, b, c := testhost.PairWithTable(t)
+		programs.InsertRows(t, c, 0, 5)
 
-	for _, pattern := range []string{"host*", "sightings*", "view", "vnode/*/*/store.manifest*", "vnode/*/*/*.records*"} {
-		b.Stop()
-		repair := makeUnreadable(t, b, pattern)
-		before := b.CountLog("disk read failed")
-		b.Start()
-		await(t, "the host waits for "+pattern, func() bool { return b.CountLog("disk read failed") > before })
-		repair()
-		programs.AwaitServing(t, b)
-		programs.AwaitInSync(t, c)
-	}
-
-	for _, record := range []string{"replica failed to start", "reading peer lineages failed", "cached view is unusable"} {
-		if b.CountLog(record) > 0 {
-			t.Errorf("the log has %q", record)
+		for _, pattern := range []string{"host*", "sightings*", "view", "vnode/*/*/store.manifest*", "vnode/*/*/*.records*"} {
+			b.Stop()
+			repair := makeUnreadable(t, b, pattern)
+			before := b.CountLog("disk read failed")
+			b.Start()
+			await(t, "the host waits for "+pattern, func() bool { return b.CountLog("disk read failed") > before })
+			repair()
+			programs.AwaitServing(t, b)
+			programs.AwaitInSync(t, c)
 		}
-	}
+
+		for _, record := range []string{"replica failed to start", "reading peer lineages failed", "cached view is unusable"} {
+			if b.CountLog(record) > 0 {
+				t.Errorf("the log has %q", record)
+			}
+		}
+	})
 }
 
 // A disk that keeps only some of its last writes can damage the WAL and the cached View at once.
 func TestHostRepairsItselfWithoutWALAndView(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it waits for a checkpoint and for a replacement")
-	}
-	t.Parallel()
-	_, a, b, c := testhost.PairWithTable(t)
-	programs.InsertRows(t, c, 0, 5)
-	programs.AwaitInSync(t, c)
-	data := filepath.Join(b.Dir, "data")
-	await(t, "the checkpoint of the mnode has all three groups", func() bool {
-		v, err := mnode.ReadCheckpoint(filepath.Join(data, "mnode"))
-		return err == nil && len(v.Groups) == 3 && !slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return !v.HasOtherVoter(g, 2) })
+	bubble.Run(t, func(t *testing.T) {
+		_, a, b, c := testhost.PairWithTable(t)
+		programs.InsertRows(t, c, 0, 5)
+		programs.AwaitInSync(t, c)
+		data := filepath.Join(b.Dir, "data")
+		await(t, "the checkpoint of the mnode has all three groups", func() bool {
+			v, err := mnode.ReadCheckpoint(filepath.Join(data, "mnode"))
+			return err == nil && len(v.Groups) == 3 && !slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return !v.HasOtherVoter(g, 2) })
+		})
+
+		b.Stop()
+		err := os.WriteFile(filepath.Join(data, "view"), []byte("the content of another file"), 0o600)
+		segments, _ := filepath.Glob(filepath.Join(data, "wal", "*.wal"))
+		for _, path := range segments {
+			err = errors.Join(err, os.Remove(path))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		b.Start()
+		await(t, "all three replicas are replaced", func() bool { return b.CountLog("replacing stopped replica") == 3 })
+		programs.AwaitIdle(t, c)
+		programs.CheckSameDigests(t, c, a, b, 5)
 	})
-
-	b.Stop()
-	err := os.WriteFile(filepath.Join(data, "view"), []byte("the content of another file"), 0o600)
-	segments, _ := filepath.Glob(filepath.Join(data, "wal", "*.wal"))
-	for _, path := range segments {
-		err = errors.Join(err, os.Remove(path))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	b.Start()
-	await(t, "all three replicas are replaced", func() bool { return b.CountLog("replacing stopped replica") == 3 })
-	programs.AwaitIdle(t, c)
-	programs.CheckSameDigests(t, c, a, b, 5)
 }

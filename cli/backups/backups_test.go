@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +18,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/network"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 )
 
 // fakeHost serves backups of the databases db1 to db3. dbN has vgroup N.
@@ -96,8 +97,7 @@ func newFakeHostOf(t *testing.T, cluster id.Cluster) *fakeHost {
 		}
 		fmt.Fprintf(w, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":%s,"rows":%d}`, data, strings.Count(data, "0"))
 	})
-	server := httptest.NewServer(mux)
-	t.Cleanup(server.Close)
+	server := bubble.NewServer(t, mux)
 	h.address = server.Listener.Addr().String()
 	return h
 }
@@ -109,6 +109,7 @@ func (h *fakeHost) tool(t *testing.T) *Tool {
 	if h.down[2].Load() {
 		config.Timeout = 3 * time.Second // the backup retries for this long
 	}
+	config.Dial = network.ClientDial()
 	c, err := client.New(config)
 	if err != nil {
 		t.Fatal(err)
@@ -140,53 +141,55 @@ func wantMissing(t *testing.T, err error, databases ...string) {
 }
 
 func TestUnreadableVgroupsAreSkipped(t *testing.T) {
-	t.Parallel()
-	h, dir := newFakeHost(t), t.TempDir()
-	h.down[1].Store(true)
-	h.down[2].Store(true)
-	tool := h.tool(t)
-	wantMissing(t, tool.Save(t.Context(), nil, dir), "db1", "db2")
-	if out, err := os.ReadFile(tool.progressOut.Name()); err != nil || !bytes.Contains(out, []byte("db1, vgroup 1: waiting")) {
-		t.Errorf("the wait was not reported: %v\n%s", err, out)
-	}
-	if first, second := h.requests[1].Load(), h.requests[2].Load(); first < 2 || second != 1 {
-		t.Errorf("the vgroups were requested %d and %d times, want retries of the first only", first, second)
-	}
-	wantMissing(t, h.tool(t).Verify(dir), "db1", "db2")
-	if noted := h.recorded.Load(); noted != "db3" {
-		t.Errorf("the cluster recorded a backup of %q, want db3", noted)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		h, dir := newFakeHost(t), t.TempDir()
+		h.down[1].Store(true)
+		h.down[2].Store(true)
+		tool := h.tool(t)
+		wantMissing(t, tool.Save(t.Context(), nil, dir), "db1", "db2")
+		if out, err := os.ReadFile(tool.progressOut.Name()); err != nil || !bytes.Contains(out, []byte("db1, vgroup 1: waiting")) {
+			t.Errorf("the wait was not reported: %v\n%s", err, out)
+		}
+		if first, second := h.requests[1].Load(), h.requests[2].Load(); first < 2 || second != 1 {
+			t.Errorf("the vgroups were requested %d and %d times, want retries of the first only", first, second)
+		}
+		wantMissing(t, h.tool(t).Verify(dir), "db1", "db2")
+		if noted := h.recorded.Load(); noted != "db3" {
+			t.Errorf("the cluster recorded a backup of %q, want db3", noted)
+		}
 
-	stream := tempFile(t)
-	wantMissing(t, h.tool(t).Stream(t.Context(), nil, stream), "db1", "db2")
-	wantMissing(t, h.tool(t).Verify(stream.Name()), "db1", "db2")
+		stream := tempFile(t)
+		wantMissing(t, h.tool(t).Stream(t.Context(), nil, stream), "db1", "db2")
+		wantMissing(t, h.tool(t).Verify(stream.Name()), "db1", "db2")
 
-	h.down[3].Store(true)
-	dir = t.TempDir()
-	if err := h.tool(t).Save(t.Context(), nil, dir); err == nil || at(t, dir).join(manifestName).exists() {
-		t.Errorf("a backup of nothing was finished: %v", err)
-	}
+		h.down[3].Store(true)
+		dir = t.TempDir()
+		if err := h.tool(t).Save(t.Context(), nil, dir); err == nil || at(t, dir).join(manifestName).exists() {
+			t.Errorf("a backup of nothing was finished: %v", err)
+		}
+	})
 }
 
 func TestIncompleteBackupsDoNotPushOutCompleteOnes(t *testing.T) {
-	t.Parallel()
-	h, dir := newFakeHost(t), t.TempDir()
-	// C is a complete backup, i an incomplete one. The last letter is the new backup.
-	for _, want := range []string{"C", "CC", "CCi", "CCii", "CCii", "CiC", "CC"} {
-		down := strings.HasSuffix(want, "i")
-		h.down[2].Store(down)
-		if err := h.tool(t).SaveNext(t.Context(), nil, dir, 2); down != (err != nil) {
-			t.Fatalf("want series %s: %v", want, err)
+	bubble.Run(t, func(t *testing.T) {
+		h, dir := newFakeHost(t), t.TempDir()
+		// C is a complete backup, i an incomplete one. The last letter is the new backup.
+		for _, want := range []string{"C", "CC", "CCi", "CCii", "CCii", "CiC", "CC"} {
+			down := strings.HasSuffix(want, "i")
+			h.down[2].Store(down)
+			if err := h.tool(t).SaveNext(t.Context(), nil, dir, 2); down != (err != nil) {
+				t.Fatalf("want series %s: %v", want, err)
+			}
+			paths, _ := series(at(t, dir))
+			got := ""
+			for _, path := range paths {
+				got += map[bool]string{true: "C", false: "i"}[h.tool(t).Verify(path.String()) == nil]
+			}
+			if got != want {
+				t.Fatalf("the series is %s, want %s", got, want)
+			}
 		}
-		paths, _ := series(at(t, dir))
-		got := ""
-		for _, path := range paths {
-			got += map[bool]string{true: "C", false: "i"}[h.tool(t).Verify(path.String()) == nil]
-		}
-		if got != want {
-			t.Fatalf("the series is %s, want %s", got, want)
-		}
-	}
+	})
 }
 
 func TestSeriesIgnoresTheClock(t *testing.T) {

@@ -5,11 +5,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/network"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 )
 
 func TestVerifyCensus(t *testing.T) {
@@ -52,29 +53,28 @@ func TestVerifyCensus(t *testing.T) {
 // TestLatencyIncludesDelayedWrites checks that writes which could not be sent during a stall are
 // measured from their scheduled time.
 func TestLatencyIncludesDelayedWrites(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: the writers must keep their schedule, which needs a quiet machine")
-	}
-	const stall = 2 * steadyTables * time.Second / steadyRate // two writes per writer
-	over := make(chan struct{})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		<-over
-		_, _ = io.WriteString(w, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[10]],"rows":1}`)
-	}))
-	defer server.Close()
-	config := client.DefaultConfig()
-	config.EndPoints = []string{server.Listener.Addr().String()}
-	c, err := client.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	l := &steadyLoad{client: c}
-	if err := l.during(t.Context(), func(context.Context) error { time.Sleep(stall); close(over); return nil }); err != nil {
-		t.Fatal(err)
-	}
-	began := l.tables[0].writes[0].due
-	if got := l.between(began.Add(stall/2), began.Add(stall)); got.writes != steadyTables || got.p50 < stall/4 {
-		t.Errorf("the second half of the stall: got %+v, want %d writes, half of which waited %v", got, steadyTables, stall/4)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		const stall = 2 * steadyTables * time.Second / steadyRate // two writes per writer
+		over := make(chan struct{})
+		server := bubble.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			<-over
+			_, _ = io.WriteString(w, `{"code":0,"column_meta":[["affected_rows","INT",4]],"data":[[10]],"rows":1}`)
+		}))
+		config := client.DefaultConfig()
+		config.EndPoints = []string{server.Listener.Addr().String()}
+		config.Dial = network.ClientDial()
+		c, err := client.New(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		l := &steadyLoad{client: c}
+		if err := l.during(t.Context(), func(context.Context) error { time.Sleep(stall); close(over); return nil }); err != nil {
+			t.Fatal(err)
+		}
+		began := l.tables[0].writes[0].due
+		if got := l.between(began.Add(stall/2), began.Add(stall)); got.writes != steadyTables || got.p50 < stall/4 {
+			t.Errorf("the second half of the stall: got %+v, want %d writes, half of which waited %v", got, steadyTables, stall/4)
+		}
+	})
 }

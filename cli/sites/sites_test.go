@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,14 +13,16 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/network"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 )
 
 // fakeTool returns a tool whose first host is down. The second host answers with handler.
 func fakeTool(t *testing.T, handler http.HandlerFunc) *Tool {
-	server := httptest.NewServer(handler)
-	t.Cleanup(server.Close)
+	server := bubble.NewServer(t, handler)
 	config := client.DefaultConfig()
 	config.EndPoints = []string{"127.0.0.1:1", server.Listener.Addr().String()}
+	config.Dial = network.ClientDial()
 	c, err := client.New(config)
 	if err != nil {
 		t.Fatal(err)
@@ -85,17 +86,19 @@ func TestCountFindsLostRows(t *testing.T) {
 }
 
 func TestCheckOutlastsABriefStall(t *testing.T) {
-	for stall, wantPass := range map[time.Duration]bool{time.Second: true, time.Hour: false} {
-		began := time.Now()
-		tool := fakeTool(t, func(w http.ResponseWriter, _ *http.Request) {
-			check := client.Check{Name: "in sync"}
-			if time.Since(began) < stall {
-				check.Problems = []string{"a replica is catching up"}
+	bubble.Run(t, func(t *testing.T) {
+		for stall, wantPass := range map[time.Duration]bool{time.Second: true, time.Hour: false} {
+			began := time.Now()
+			tool := fakeTool(t, func(w http.ResponseWriter, _ *http.Request) {
+				check := client.Check{Name: "in sync"}
+				if time.Since(began) < stall {
+					check.Problems = []string{"a replica is catching up"}
+				}
+				json.NewEncoder(w).Encode([]client.Check{check})
+			})
+			if err := tool.Check(t.Context(), "b"); (err == nil) != wantPass {
+				t.Errorf("with a stall of %v: got %v, want success: %t", stall, err, wantPass)
 			}
-			json.NewEncoder(w).Encode([]client.Check{check})
-		})
-		if err := tool.Check(t.Context(), "b"); (err == nil) != wantPass {
-			t.Errorf("with a stall of %v: got %v, want success: %t", stall, err, wantPass)
 		}
-	}
+	})
 }

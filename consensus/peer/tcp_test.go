@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/network"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
@@ -176,36 +178,30 @@ func TestDialToSomethingElse(t *testing.T) {
 		"silence":          {"", "connected but got no response"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			limit := wait.Limit
-			if c.reply == "" {
-				if testing.Short() {
-					t.Skip("-short: it must connect before its timeout, which needs a quiet machine")
+			bubble.Run(t, func(t *testing.T) {
+				l, err := network.Listen("tcp", "127.0.0.1:0")
+				if err != nil {
+					t.Fatal(err)
 				}
-				limit = 200 * time.Millisecond
-			}
-
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer l.Close()
-			go func() {
-				if nc, err := l.Accept(); err == nil {
-					_, _ = io.WriteString(nc, c.reply)
-					_, _ = io.Copy(io.Discard, nc)
-					nc.Close()
+				defer l.Close()
+				go func() {
+					if nc, err := l.Accept(); err == nil {
+						_, _ = io.WriteString(nc, c.reply)
+						_, _ = io.Copy(io.Discard, nc)
+						nc.Close()
+					}
+				}()
+				unauthenticated := NewNet(Config{Key: keyOf(9)}, Identity{}, quiet())
+				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+				defer cancel()
+				_, err = unauthenticated.CallAddr(ctx, l.Addr().String(), Secret{}, "hello", nil)
+				if !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), c.want) {
+					t.Errorf("got %v, want ErrUnreachable with %q", err, c.want)
 				}
-			}()
-			unauthenticated := NewNet(Config{Key: keyOf(9)}, Identity{}, quiet())
-			ctx, cancel := context.WithTimeout(t.Context(), limit)
-			defer cancel()
-			_, err = unauthenticated.CallAddr(ctx, l.Addr().String(), Secret{}, "hello", nil)
-			if !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("got %v, want ErrUnreachable with %q", err, c.want)
-			}
-			if n := strings.Count(err.Error(), l.Addr().String()); n != 1 {
-				t.Errorf("the address is in it %d times: %v", n, err)
-			}
+				if n := strings.Count(err.Error(), l.Addr().String()); n != 1 {
+					t.Errorf("the address is in it %d times: %v", n, err)
+				}
+			})
 		})
 	}
 }

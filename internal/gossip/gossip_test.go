@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
@@ -142,66 +143,72 @@ func (r *testHost) expect(n byte, at ...string) {
 
 // A host is discovered, dies, restarts at another address, and leaves.
 func TestHostLifeCycle(t *testing.T) {
-	cl := &cluster{t: t, key: Key{1}}
-	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.expect(2, "127.0.0.1:1", "no.such.host.invalid:1", b.addr) // invalid addresses are skipped
-	a.awaitHost(t, 2, "alive", inState(Alive, 1))
-	b.awaitHost(t, 1, "alive", inState(Alive, 1))
+	bubble.Run(t, func(t *testing.T) {
+		cl := &cluster{t: t, key: Key{1}}
+		a, b := cl.start(1, 1), cl.start(2, 1)
+		a.expect(2, "127.0.0.1:1", "no.such.host.invalid:1", b.addr) // invalid addresses are skipped
+		a.awaitHost(t, 2, "alive", inState(Alive, 1))
+		b.awaitHost(t, 1, "alive", inState(Alive, 1))
 
-	b.ports.Close() // like a crash: no leave message is sent
-	a.awaitHost(t, 2, "silent", inState(Silent, 1))
+		b.ports.Close() // like a crash: no leave message is sent
+		a.awaitHost(t, 2, "silent", inState(Silent, 1))
 
-	again := cl.start(2, 2, func(c *Config) { c.EndPoint = "127.0.0.9:6030" })
-	again.expect(1, a.addr)
-	a.awaitHost(t, 2, "alive at its new address", func(h Host) bool { return inState(Alive, 2)(h) && h.EndPoint == "127.0.0.9:6030" })
-	again.stop()
-	a.awaitHost(t, 2, "left", inState(Left, 2))
-	// A busy machine may miss a probe and then recover, which logs extra changes. Only consecutive
-	// duplicates are errors.
-	var last string
-	for line := range strings.Lines(a.log.String()) {
-		_, message, _ := strings.Cut(line, "msg=")
-		if message == last {
-			t.Errorf("a state was logged twice:\n%s", a.log)
+		again := cl.start(2, 2, func(c *Config) { c.EndPoint = "127.0.0.9:6030" })
+		again.expect(1, a.addr)
+		a.awaitHost(t, 2, "alive at its new address", func(h Host) bool { return inState(Alive, 2)(h) && h.EndPoint == "127.0.0.9:6030" })
+		again.stop()
+		a.awaitHost(t, 2, "left", inState(Left, 2))
+		// A busy machine may miss a probe and then recover, which logs extra changes. Only consecutive
+		// duplicates are errors.
+		var last string
+		for line := range strings.Lines(a.log.String()) {
+			_, message, _ := strings.Cut(line, "msg=")
+			if message == last {
+				t.Errorf("a state was logged twice:\n%s", a.log)
+			}
+			last = message
 		}
-		last = message
-	}
+	})
 }
 
 // Hosts that are given the address of only one other host discover all hosts.
 func TestHostsDiscoverEachOtherIndirectly(t *testing.T) {
-	cl := &cluster{t: t, key: Key{1}}
-	a, b, c := cl.start(1, 1), cl.start(2, 1), cl.start(3, 1)
-	b.expect(1, a.addr)
-	c.expect(1, a.addr)
-	b.awaitHost(t, 3, "alive", inState(Alive, 1))
-	c.awaitHost(t, 2, "alive", inState(Alive, 1))
+	bubble.Run(t, func(t *testing.T) {
+		cl := &cluster{t: t, key: Key{1}}
+		a, b, c := cl.start(1, 1), cl.start(2, 1), cl.start(3, 1)
+		b.expect(1, a.addr)
+		c.expect(1, a.addr)
+		b.awaitHost(t, 3, "alive", inState(Alive, 1))
+		c.awaitHost(t, 2, "alive", inState(Alive, 1))
+	})
 }
 
 // Hosts of another cluster or with another key are ignored, whichever side initiates the join, and
 // do not disturb gossip.
 func TestStrangers(t *testing.T) {
-	cl := &cluster{t: t, key: Key{1}}
-	a := cl.start(1, 1)
-	for name, edit := range map[string]func(*Config){
-		"another cluster": func(c *Config) { c.Cluster = 8 },
-		"another key":     func(c *Config) { c.Key = Key{2} },
-	} {
-		x := cl.start(9, 1, edit)
-		x.expect(1, a.addr)
-		a.SetExpected([]ExpectedHost{{UUID: uuid(9), Addrs: []string{x.addr}}})
-		b := cl.start(2, 1)
-		b.expect(1, a.addr)
-		a.awaitHost(t, 2, "alive", inState(Alive, 1))
-		if h := a.Host(uuid(9)); h.State != Unknown {
-			t.Errorf("%s: the foreign host is seen as %+v", name, h)
+	bubble.Run(t, func(t *testing.T) {
+		cl := &cluster{t: t, key: Key{1}}
+		a := cl.start(1, 1)
+		for name, edit := range map[string]func(*Config){
+			"another cluster": func(c *Config) { c.Cluster = 8 },
+			"another key":     func(c *Config) { c.Key = Key{2} },
+		} {
+			x := cl.start(9, 1, edit)
+			x.expect(1, a.addr)
+			a.SetExpected([]ExpectedHost{{UUID: uuid(9), Addrs: []string{x.addr}}})
+			b := cl.start(2, 1)
+			b.expect(1, a.addr)
+			a.awaitHost(t, 2, "alive", inState(Alive, 1))
+			if h := a.Host(uuid(9)); h.State != Unknown {
+				t.Errorf("%s: the foreign host is seen as %+v", name, h)
+			}
+			if h := x.Host(uuid(1)); h.State != Unknown {
+				t.Errorf("%s: the foreign host sees %+v", name, h)
+			}
+			b.stop()
+			a.awaitHost(t, 2, "gone", inState(Left, 1))
 		}
-		if h := x.Host(uuid(1)); h.State != Unknown {
-			t.Errorf("%s: the foreign host sees %+v", name, h)
-		}
-		b.stop()
-		a.awaitHost(t, 2, "gone", inState(Left, 1))
-	}
+	})
 }
 
 // Garbage and idle connections on the gossip port do not block gossip, and use a bounded number of
@@ -320,43 +327,46 @@ func TestAddrsFor(t *testing.T) {
 // Changing the key while hosts gossip loses no host. A host that has only the old key is then
 // ignored.
 func TestUseKeys(t *testing.T) {
-	cl := &cluster{t: t, key: Key{1}}
-	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.expect(2, b.addr)
-	a.awaitHost(t, 2, "alive", inState(Alive, 1))
-	for _, keys := range [][]Key{{{2}, {1}}, {{2}}} {
-		for _, r := range []*testHost{a, b} {
-			if err := r.UseKeys(keys[0], keys[1:]...); err != nil {
-				t.Fatal(err)
+	bubble.Run(t, func(t *testing.T) {
+		cl := &cluster{t: t, key: Key{1}}
+		a, b := cl.start(1, 1), cl.start(2, 1)
+		a.expect(2, b.addr)
+		a.awaitHost(t, 2, "alive", inState(Alive, 1))
+		for _, keys := range [][]Key{{{2}, {1}}, {{2}}} {
+			for _, r := range []*testHost{a, b} {
+				if err := r.UseKeys(keys[0], keys[1:]...); err != nil {
+					t.Fatal(err)
+				}
 			}
 		}
-	}
-	late, old := cl.start(3, 1, func(c *Config) { c.Key = Key{2} }), cl.start(4, 1)
-	old.expect(1, a.addr)
-	late.expect(1, a.addr)
-	a.awaitHost(t, 3, "alive", inState(Alive, 1))
-	b.awaitHost(t, 3, "alive", inState(Alive, 1))
-	if h := a.Host(uuid(4)); h.State != Unknown {
-		t.Errorf("a host with the old key is seen as %+v", h)
-	}
-	if h := a.Host(uuid(2)); h.State != Alive {
-		t.Errorf("host 2 is seen as %+v", h)
-	}
+		late, old := cl.start(3, 1, func(c *Config) { c.Key = Key{2} }), cl.start(4, 1)
+		old.expect(1, a.addr)
+		late.expect(1, a.addr)
+		a.awaitHost(t, 3, "alive", inState(Alive, 1))
+		b.awaitHost(t, 3, "alive", inState(Alive, 1))
+		if h := a.Host(uuid(4)); h.State != Unknown {
+			t.Errorf("a host with the old key is seen as %+v", h)
+		}
+		if h := a.Host(uuid(2)); h.State != Alive {
+			t.Errorf("host 2 is seen as %+v", h)
+		}
+	})
 }
 
 // The names of the hosts have two addresses, and a firewall drops the one that they advertise.
 func TestAdvertisedAddressIsFiltered(t *testing.T) {
-	t.Parallel()
-	cl := &cluster{t: t, key: Key{1}, advertised: net.IPv4(127, 0, 0, 9)}
-	a, b := cl.start(1, 1), cl.start(2, 1)
-	a.expect(2, b.addr)
-	b.expect(1, a.addr)
+	bubble.Run(t, func(t *testing.T) {
+		cl := &cluster{t: t, key: Key{1}, advertised: net.IPv4(127, 0, 0, 9)}
+		a, b := cl.start(1, 1), cl.start(2, 1)
+		a.expect(2, b.addr)
+		b.expect(1, a.addr)
 
-	// Without a route no probe arrives, so each host is found by a join and then declared silent, again and again.
-	const probes = 10
-	wait.Until(t, "the probes of both hosts arrive", func() bool { return a.packets.Load() > probes && b.packets.Load() > probes })
-	a.awaitHost(t, 2, "alive", inState(Alive, 1))
+		// Without a route no probe arrives, so each host is found by a join and then declared silent, again and again.
+		const probes = 10
+		wait.Until(t, "the probes of both hosts arrive", func() bool { return a.packets.Load() > probes && b.packets.Load() > probes })
+		a.awaitHost(t, 2, "alive", inState(Alive, 1))
 
-	b.ports.Close()
-	a.awaitHost(t, 2, "silent", inState(Silent, 1))
+		b.ports.Close()
+		a.awaitHost(t, 2, "silent", inState(Silent, 1))
+	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -150,42 +151,43 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 
 // TestThreeHostsManualBalance checks the statements for manual balancing, with balance 0.
 func TestThreeHostsManualBalance(t *testing.T) {
-	t.Parallel()
-	cl := &cluster{testhost.New(t, 3, "numOfMnodes 3", "balance 0").Start().Cluster}
-	cl.Client = dialLongTimeout(t, cl.Hosts...)
-	query(t, cl.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on dnodes 1 and 2, and on dnodes 3 and 1
-	query(t, cl.Client, "CREATE DATABASE single REPLICA 1 VGROUPS 1")
-	writes := load.Start(t, cl.Client, cl.tableInVgroup(0, 2, "n BIGINT"), cl.tableInVgroup(1, 2, "n BIGINT"))
-	query(t, cl.Client, "BALANCE VGROUP LEADER DATABASE d")
-	cl.awaitDistribution("two hosts lead", "d", func(_, m map[string]int) bool { return len(m) == 2 })
+	bubble.Run(t, func(t *testing.T) {
+		cl := &cluster{testhost.New(t, 3, "numOfMnodes 3", "balance 0").Start().Cluster}
+		cl.Client = dialLongTimeout(t, cl.Hosts...)
+		query(t, cl.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on dnodes 1 and 2, and on dnodes 3 and 1
+		query(t, cl.Client, "CREATE DATABASE single REPLICA 1 VGROUPS 1")
+		writes := load.Start(t, cl.Client, cl.tableInVgroup(0, 2, "n BIGINT"), cl.tableInVgroup(1, 2, "n BIGINT"))
+		query(t, cl.Client, "BALANCE VGROUP LEADER DATABASE d")
+		cl.awaitDistribution("two hosts lead", "d", func(_, m map[string]int) bool { return len(m) == 2 })
 
-	// A vgroup with one replica temporarily has two while it moves, so this move waits for the
-	// arbitrator.
-	cl.Arbitrator.Stop()
-	query(t, cl.Client, "REDISTRIBUTE VGROUP 4 DNODE 3")
-	await(t, "the new replica is being created", func() bool { r, _ := cl.distribution("single"); return len(r) == 2 })
-	cl.awaitPlan("status", "in progress")
-	number := column(t, query(t, cl.Client, "SHOW TRANSACTIONS"), "id")[0]
-	query(t, cl.Client, "KILL TRANSACTION "+number)
-	checkRejected(t, cl.Client, "KILL TRANSACTION "+number, 0x03D1, "has finished")
-	cl.Arbitrator.Start()
-	cl.awaitDistribution("the move is rolled back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
-	query(t, cl.Client, "REDISTRIBUTE VGROUP 4 DNODE 3")
-	cl.awaitDistribution("the replica has moved", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["3"] == 1 })
+		// A vgroup with one replica temporarily has two while it moves, so this move waits for the
+		// arbitrator.
+		cl.Arbitrator.Stop()
+		query(t, cl.Client, "REDISTRIBUTE VGROUP 4 DNODE 3")
+		await(t, "the new replica is being created", func() bool { r, _ := cl.distribution("single"); return len(r) == 2 })
+		cl.awaitPlan("status", "in progress")
+		number := column(t, query(t, cl.Client, "SHOW TRANSACTIONS"), "id")[0]
+		query(t, cl.Client, "KILL TRANSACTION "+number)
+		checkRejected(t, cl.Client, "KILL TRANSACTION "+number, 0x03D1, "has finished")
+		cl.Arbitrator.Start()
+		cl.awaitDistribution("the move is rolled back", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["2"] == 1 })
+		query(t, cl.Client, "REDISTRIBUTE VGROUP 4 DNODE 3")
+		cl.awaitDistribution("the replica has moved", "single", func(r, _ map[string]int) bool { return len(r) == 1 && r["3"] == 1 })
 
-	if causes := column(t, query(t, cl.Client, "SHOW FAILOVERS"), "cause"); slices.Contains(causes, "moved back") {
-		t.Errorf("a master followed the mnode, but R44 applies only to two data hosts: %v", causes)
-	}
+		if causes := column(t, query(t, cl.Client, "SHOW FAILOVERS"), "cause"); slices.Contains(causes, "moved back") {
+			t.Errorf("a master followed the mnode, but R44 applies only to two data hosts: %v", causes)
+		}
 
-	checkRejected(t, cl.Client, "ALTER DNODE 1 LABELS 'rak=7'", 0x0118, "want 'rack=7,dc=b'")
-	query(t, cl.Client, "ALTER DNODE 1 LABELS 'dc=b,rack=7'")
-	query(t, cl.Client, "ALTER DNODE 2 LABELS 'dc=b,rack=7'")
-	if got := column(t, query(t, cl.Client, "SHOW DNODES"), "labels"); !slices.Equal(got, []string{"rack=7,dc=b", "rack=7,dc=b", "", ""}) {
-		t.Errorf("the labels are %q", got)
-	}
-	cl.awaitPlan("reason", "shares its rack")
-	query(t, cl.Client, "BALANCE VGROUP")
-	cl.awaitDistribution("each vgroup has a replica outside the rack", "d", func(r, _ map[string]int) bool { return r["3"] == 2 })
-	checkRejected(t, cl.Client, "REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 2", 0x03D3, "would share a rack")
-	writes.Check()
+		checkRejected(t, cl.Client, "ALTER DNODE 1 LABELS 'rak=7'", 0x0118, "want 'rack=7,dc=b'")
+		query(t, cl.Client, "ALTER DNODE 1 LABELS 'dc=b,rack=7'")
+		query(t, cl.Client, "ALTER DNODE 2 LABELS 'dc=b,rack=7'")
+		if got := column(t, query(t, cl.Client, "SHOW DNODES"), "labels"); !slices.Equal(got, []string{"rack=7,dc=b", "rack=7,dc=b", "", ""}) {
+			t.Errorf("the labels are %q", got)
+		}
+		cl.awaitPlan("reason", "shares its rack")
+		query(t, cl.Client, "BALANCE VGROUP")
+		cl.awaitDistribution("each vgroup has a replica outside the rack", "d", func(r, _ map[string]int) bool { return r["3"] == 2 })
+		checkRejected(t, cl.Client, "REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 2", 0x03D3, "would share a rack")
+		writes.Check()
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -220,24 +221,25 @@ func TestCompleteUntilIsNeverLate(t *testing.T) {
 
 // The host is removed while it is off, so it still has its replicas when it learns that.
 func TestRemovedHostRefusesMarkedReads(t *testing.T) {
-	t.Parallel()
-	arbitrator, a, b, c := testhost.PairWithTable(t, "maxRetryWaitTime 10s")
-	insertRows(t, c, 0, 10)
-	awaitWatermarks(t, b)
-	b.Stop()
-	c = dial(t, a)
-	third := testhost.NewHost(t, a.Peer, arbitrator.Peer, "maxRetryWaitTime 10s").Start()
-	programs.Admit(t, a, third)
-	await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
-	query(t, c, "DROP DNODE 2")
-	await(t, "the host is removed", func() bool { status, _ := dnodeStatus(t, c, "2"); return status == "" })
+	bubble.Run(t, func(t *testing.T) {
+		arbitrator, a, b, c := testhost.PairWithTable(t, "maxRetryWaitTime 10s")
+		insertRows(t, c, 0, 10)
+		awaitWatermarks(t, b)
+		b.Stop()
+		c = dial(t, a)
+		third := testhost.NewHost(t, a.Peer, arbitrator.Peer, "maxRetryWaitTime 10s").Start()
+		programs.Admit(t, a, third)
+		await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
+		query(t, c, "DROP DNODE 2")
+		await(t, "the host is removed", func() bool { status, _ := dnodeStatus(t, c, "2"); return status == "" })
 
-	read := staleSQL("SELECT COUNT(*) FROM d.t")
-	read.await(t, b.Start(), fmt.Sprintf(`"code":%d`, errcode.NoDnode))
-	for _, h := range []*process{b, a, third, arbitrator} {
-		h.Stop()
-	}
-	read.await(t, b.Start(), "was removed")
+		read := staleSQL("SELECT COUNT(*) FROM d.t")
+		read.await(t, b.Start(), fmt.Sprintf(`"code":%d`, errcode.NoDnode))
+		for _, h := range []*process{b, a, third, arbitrator} {
+			h.Stop()
+		}
+		read.await(t, b.Start(), "was removed")
+	})
 }
 
 // The last host states one time in its answers, in its alarm and in tnode recover, although one vgroup has long been idle.

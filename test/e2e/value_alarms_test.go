@@ -192,25 +192,6 @@ func TestSilenceExcludesOutage(t *testing.T) {
 	expect.Equal(t, len(s.query("SHOW VALUE ALARMS").Data), 0)
 }
 
-// A sensor is removed and retired at once. Another one dies after a CLEAR ALARM that has not named it.
-func TestRetireBeforeAlarmIsRaised(t *testing.T) {
-	t.Parallel()
-	s := startAlarmSite(t, 1)
-	s.write("tanks,tank=removed level=1")
-	s.write("tanks,tank=dying level=1")
-	s.query("CREATE ALARM dead_probe ON plant.tanks WHEN SILENT FOR 15s")
-	s.query("CLEAR ALARM dead_probe WHERE tank = 'removed' OR tank = 'unknown'")
-	s.query("CLEAR ALARM dead_probe")
-
-	s.awaitAlert("raised: dead_probe tank=dying")
-	programs.AwaitCell(t, s.Client, "SHOW VALUE ALARMS", "series", "tank=dying")
-	expect.Equal(t, s.history("dead_probe"), "tank=dying raised; tank=removed retired")
-	s.expectAlerts(0, "removed")
-
-	s.write("tanks,tank=removed level=1")
-	s.awaitAlert("raised: dead_probe tank=removed")
-}
-
 // TestValueAlarms runs the guide's statements, and then the rules of the reference.
 func TestValueAlarms(t *testing.T) {
 	t.Parallel()
@@ -315,50 +296,4 @@ func TestValueAlarms(t *testing.T) {
 	s.awaitAlert("raised: runs_dry", "flow=0.25")
 	s.expectAlerts(0, "gone")
 	s.expectAlerts(0, "south")
-}
-
-func TestChatteringSeriesIsLimited(t *testing.T) {
-	t.Parallel()
-	s := startAlarmSite(t, 1)
-	s.query("CREATE STABLE plant.motors (ts TIMESTAMP, trip BOOL) TAGS (hall INT)")
-	s.query("CREATE TABLE plant.boiler (ts TIMESTAMP, bar FLOAT)")
-	s.query("CREATE ALARM tripped ON plant.motors WHEN trip")
-	s.query("CREATE ALARM pressure ON plant.boiler WHEN bar > 9")
-	for i := range 10 {
-		s.query(fmt.Sprintf("INSERT INTO plant.loose USING plant.motors TAGS (1) VALUES (NOW, %t)", i%2 == 0))
-		programs.AwaitCell(t, s.Client, "SELECT COUNT(*) AS n FROM alarm_log.history", "n", fmt.Sprint(i+1))
-	}
-
-	s.query("INSERT INTO plant.boiler VALUES (NOW, 9.3)")
-	s.awaitAlert("raised: pressure boiler", "bar=9.3\n")
-	if n, all := s.matchingAlerts("loose"); n > 6 {
-		t.Errorf("got %d alerts:\n%s", n, all)
-	}
-
-	// Another series does not wait, and takes the held alerts along.
-	s.query("INSERT INTO plant.firm USING plant.motors TAGS (2) VALUES (NOW, true)")
-	s.awaitAlert("raised: tripped firm, hall=2")
-	s.awaitAlert("combines", "loose")
-}
-
-func TestRecreatedAlarmStartsAfresh(t *testing.T) {
-	t.Parallel()
-	s := startAlarmSite(t, 1)
-	s.write(aged("tanks,tank=north level=92", time.Hour))
-	s.query("CREATE ALARM full ON plant.tanks WHEN level > 90 UNTIL level < 85")
-	s.awaitAlert("raised: full tank=north")
-
-	s.query("DROP ALARM full")
-	s.query("CREATE ALARM full ON plant.tanks WHEN level > 95 UNTIL level < 85")
-	s.write("tanks,tank=south level=97")
-	s.awaitAlert("raised: full", "tank=south")
-	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW VALUE ALARMS"), "series")), "[tank=south]")
-
-	if _, err := s.Client.Query(t.Context(), "CLEAR ALARM full WHERE level > 50"); err == nil {
-		t.Error("CLEAR ALARM accepts a field")
-	}
-	s.query("CLEAR ALARM full")
-	s.query("DROP ALARM full")
-	s.query("CREATE ALARM full ON plant.tanks WHEN level > 96")
-	s.awaitAlert("raised: full tank=south", " 96")
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
@@ -56,69 +57,70 @@ func readAccessRules(t *testing.T) []accessRule {
 // TestAccessControlTable verifies every row of testdata/rules.txt. Each kind of account sends
 // every request. Root goes last, because its requests all take effect.
 func TestAccessControlTable(t *testing.T) {
-	t.Parallel()
-	c := testhost.Start(t, "remoteAdmission 1")
-	h := c.Hosts[0]
-	c.Exec(
-		"CREATE DATABASE plant", "CREATE STABLE plant.pumps (ts TIMESTAMP, v INT) TAGS (n INT)",
-		"CREATE TABLE plant.p1 USING plant.pumps TAGS (1)", "CREATE TABLE plant.other (ts TIMESTAMP, v INT)",
-		"CREATE DATABASE ship", "CREATE TABLE ship.log (ts TIMESTAMP, v INT)",
-		"CREATE USER nobody PASS 'something'", "CREATE USER reader PASS 'something'", "CREATE USER writer PASS 'something'", "CREATE USER spare PASS 'something'",
-		"GRANT READ ON plant.* TO reader", "GRANT WRITE ON plant.pumps TO writer",
-	)
-	table := readAccessRules(t)
-	if len(table) < 30 {
-		t.Fatalf("only %d rows found", len(table))
-	}
-	checkComplete(t, h, table)
-	for _, d := range table {
-		method, path, body := asRequest(d.statement)
-		status, answer := request(t, h, method, path, "", "", body)
-		if status != http.StatusUnauthorized && !strings.Contains(answer, "cannot authenticate the pipe's account") {
-			t.Errorf("unauthenticated, %s: got %d %s; want an authentication error", d.statement, status, answer)
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.Start(t, "remoteAdmission 1")
+		h := c.Hosts[0]
+		c.Exec(
+			"CREATE DATABASE plant", "CREATE STABLE plant.pumps (ts TIMESTAMP, v INT) TAGS (n INT)",
+			"CREATE TABLE plant.p1 USING plant.pumps TAGS (1)", "CREATE TABLE plant.other (ts TIMESTAMP, v INT)",
+			"CREATE DATABASE ship", "CREATE TABLE ship.log (ts TIMESTAMP, v INT)",
+			"CREATE USER nobody PASS 'something'", "CREATE USER reader PASS 'something'", "CREATE USER writer PASS 'something'", "CREATE USER spare PASS 'something'",
+			"GRANT READ ON plant.* TO reader", "GRANT WRITE ON plant.pumps TO writer",
+		)
+		table := readAccessRules(t)
+		if len(table) < 30 {
+			t.Fatalf("only %d rows found", len(table))
 		}
-	}
-	for i, user := range []string{"nobody", "reader", "writer", "root"} {
-		password := "something"
-		if user == "root" {
-			password = "taosdata"
-		}
+		checkComplete(t, h, table)
 		for _, d := range table {
-			ask := strings.ReplaceAll(d.statement, "$me", user)
-			refused := isDenied(t, h, user, password, ask)
-			if refused == d.allowed[i] {
-				t.Errorf("%s, %s: refused is %v, the table says otherwise", user, ask, refused)
+			method, path, body := asRequest(d.statement)
+			status, answer := request(t, h, method, path, "", "", body)
+			if status != http.StatusUnauthorized && !strings.Contains(answer, "cannot authenticate the pipe's account") {
+				t.Errorf("unauthenticated, %s: got %d %s; want an authentication error", d.statement, status, answer)
 			}
-			if _, path, _ := asRequest(ask); refused && path == "/rest/sql/" {
-				if r := wstest.Login(t, h.HTTP, user, password).Query(1, ask); !strings.Contains(r.Message, "Permission denied") {
-					t.Errorf("%s, %s: got %+v over WebSocket, want a refusal", user, ask, r)
+		}
+		for i, user := range []string{"nobody", "reader", "writer", "root"} {
+			password := "something"
+			if user == "root" {
+				password = "taosdata"
+			}
+			for _, d := range table {
+				ask := strings.ReplaceAll(d.statement, "$me", user)
+				refused := isDenied(t, h, user, password, ask)
+				if refused == d.allowed[i] {
+					t.Errorf("%s, %s: refused is %v, the table says otherwise", user, ask, refused)
 				}
-				if r := wstest.Login(t, h.HTTP, user, password).Call("query", wstest.Args{"sql": ask}); !strings.Contains(r.Message, "Permission denied") {
-					t.Errorf("%s, %s: got %+v for a text query, want a refusal", user, ask, r)
+				if _, path, _ := asRequest(ask); refused && path == "/rest/sql/" {
+					if r := wstest.Login(t, h.HTTP, user, password).Query(1, ask); !strings.Contains(r.Message, "Permission denied") {
+						t.Errorf("%s, %s: got %+v over WebSocket, want a refusal", user, ask, r)
+					}
+					if r := wstest.Login(t, h.HTTP, user, password).Call("query", wstest.Args{"sql": ask}); !strings.Contains(r.Message, "Permission denied") {
+						t.Errorf("%s, %s: got %+v for a text query, want a refusal", user, ask, r)
+					}
+				}
+				if strings.HasPrefix(ask, "ALTER USER "+user+" PASS") {
+					password = "something else"
 				}
 			}
-			if strings.HasPrefix(ask, "ALTER USER "+user+" PASS") {
-				password = "something else"
+		}
+		for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/ping": 204, "/influxdb/v1/ping": 204, "/health": 200, "/influxdb/v1/health": 200, "/debug/pprof/": 403} {
+			resp, err := http.Post("http://"+h.HTTP+path, "", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+			if challenged := resp.Header.Get("WWW-Authenticate") != ""; resp.StatusCode != want || challenged != (want == 401) {
+				t.Errorf("unauthenticated request to %s: got status %d, asked for a password: %v; want %d", path, resp.StatusCode, challenged, want)
 			}
 		}
-	}
-	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/ping": 204, "/influxdb/v1/ping": 204, "/health": 200, "/influxdb/v1/health": 200, "/debug/pprof/": 403} {
-		resp, err := http.Post("http://"+h.HTTP+path, "", nil)
-		if err != nil {
-			t.Fatal(err)
+		if status, _ := request(t, h, http.MethodGet, "/rest/login/root/wrong", "", "", ""); status != http.StatusUnauthorized {
+			t.Errorf("a login with a wrong password gets status %d", status)
 		}
-		resp.Body.Close()
-		if challenged := resp.Header.Get("WWW-Authenticate") != ""; resp.StatusCode != want || challenged != (want == 401) {
-			t.Errorf("unauthenticated request to %s: got status %d, asked for a password: %v; want %d", path, resp.StatusCode, challenged, want)
+		h.AwaitLog(`from=127.0.0.1 statement="DROP DATABASE plant"`)
+		if h.CountLog("something else") > 0 {
+			t.Error("the log must record the user that dropped the database, and no password")
 		}
-	}
-	if status, _ := request(t, h, http.MethodGet, "/rest/login/root/wrong", "", "", ""); status != http.StatusUnauthorized {
-		t.Errorf("a login with a wrong password gets status %d", status)
-	}
-	h.AwaitLog(`from=127.0.0.1 statement="DROP DATABASE plant"`)
-	if h.CountLog("something else") > 0 {
-		t.Error("the log must record the user that dropped the database, and no password")
-	}
+	})
 }
 
 // isDenied reports whether a host rejects an account's request for lack of a privilege.

@@ -11,54 +11,56 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestEndpoints sends requests to the paths of the command line and the console, with and without the right.
 func TestEndpoints(t *testing.T) {
-	t.Parallel()
-	host := testhost.Start(t)
-	host.Exec("CREATE DATABASE d VGROUPS 1 KEEP 36500", "CREATE TABLE d.t (ts TIMESTAMP, v INT)", "INSERT INTO d.t VALUES (1, 1) (2, 2) (3, 3)",
-		"CREATE USER app PASS 'taosdata' SYSINFO 0")
-	for _, c := range []struct {
-		request, body string // the user, the method and the path
-		status        int
-		want          string
-	}{
-		{"root GET status", "", 200, `"service":`},
-		{"app GET status", "", 403, "Permission denied"},
-		{"nobody GET status", "", 401, ""},
-		{"app GET site_links", "", 403, "Permission denied"},
-		{"root GET vnodes", "", 200, `"rows":3`},
-		{"root GET history?span=0s", "", 400, "invalid span"},
-		{"root GET safe?host=1", "", 200, `"safe":false`},
-		{"root GET safe?host=none", "", 400, "none"},
-		{"root GET settings/dropGrace", "", 403, "run this command on a data host"},
-		{"root POST alerts/test", "[]", 403, "run this command on a data host"},
-		{"root GET summary?database=d", "", 200, `"rows":3`},
-		{"root GET summary?database=d&oldest=2", "", 200, `"rows":2`},
-		{"root GET summary?database=d&oldest=2&before=3", "", 200, `"rows":1`},
-		{"root GET summary?database=d&oldest=x&before=3", "", 200, "must be numeric"},
-		{"root GET summary?database=d&from=x", "", 200, "must be numeric"},
-		{"app GET summary?database=d", "", 403, "Permission denied"},
-		{"root GET backup", "", 200, `"app"`},
-		{"app GET backup?database=d", "", 403, "Permission denied"},
-		{"root POST backup/done", "d", 200, `{"code":0}`},
-		{"root POST backup/x", "", 200, "invalid number"},
-		{"app POST backup/2", "", 403, "Permission denied"},
-		{"root POST restore-site", `{"database":"d"}`, 200, "restore a site"},
-	} {
-		words := strings.Fields(c.request)
-		status, got, err := apitest.Request(host.Hosts[0], words[1], "/api/v1/"+words[2], words[0], "taosdata", c.body)
-		if status != c.status || !strings.Contains(got, c.want) {
-			t.Errorf("%s: got %d %.300s, %v; want %d with %s", c.request, status, got, err, c.status, c.want)
+	bubble.Run(t, func(t *testing.T) {
+		host := testhost.Start(t)
+		host.Exec("CREATE DATABASE d VGROUPS 1 KEEP 36500", "CREATE TABLE d.t (ts TIMESTAMP, v INT)", "INSERT INTO d.t VALUES (1, 1) (2, 2) (3, 3)",
+			"CREATE USER app PASS 'taosdata' SYSINFO 0")
+		for _, c := range []struct {
+			request, body string // the user, the method and the path
+			status        int
+			want          string
+		}{
+			{"root GET status", "", 200, `"service":`},
+			{"app GET status", "", 403, "Permission denied"},
+			{"nobody GET status", "", 401, ""},
+			{"app GET site_links", "", 403, "Permission denied"},
+			{"root GET vnodes", "", 200, `"rows":3`},
+			{"root GET history?span=0s", "", 400, "invalid span"},
+			{"root GET safe?host=1", "", 200, `"safe":false`},
+			{"root GET safe?host=none", "", 400, "none"},
+			{"root GET settings/dropGrace", "", 403, "run this command on a data host"},
+			{"root POST alerts/test", "[]", 403, "run this command on a data host"},
+			{"root GET summary?database=d", "", 200, `"rows":3`},
+			{"root GET summary?database=d&oldest=2", "", 200, `"rows":2`},
+			{"root GET summary?database=d&oldest=2&before=3", "", 200, `"rows":1`},
+			{"root GET summary?database=d&oldest=x&before=3", "", 200, "must be numeric"},
+			{"root GET summary?database=d&from=x", "", 200, "must be numeric"},
+			{"app GET summary?database=d", "", 403, "Permission denied"},
+			{"root GET backup", "", 200, `"app"`},
+			{"app GET backup?database=d", "", 403, "Permission denied"},
+			{"root POST backup/done", "d", 200, `{"code":0}`},
+			{"root POST backup/x", "", 200, "invalid number"},
+			{"app POST backup/2", "", 403, "Permission denied"},
+			{"root POST restore-site", `{"database":"d"}`, 200, "restore a site"},
+		} {
+			words := strings.Fields(c.request)
+			status, got, err := apitest.Request(host.Hosts[0], words[1], "/api/v1/"+words[2], words[0], "taosdata", c.body)
+			if status != c.status || !strings.Contains(got, c.want) {
+				t.Errorf("%s: got %d %.300s, %v; want %d with %s", c.request, status, got, err, c.status, c.want)
+			}
 		}
-	}
-	for _, path := range []string{"backup?database=d", "summary?database=d"} {
-		if _, got := host.Request("GET", "/api/v1/"+path, ""); strings.Contains(got, `"app"`) || strings.Contains(got, `"next"`) {
-			t.Errorf("%s: got %s, want neither accounts nor a further page", path, got)
+		for _, path := range []string{"backup?database=d", "summary?database=d"} {
+			if _, got := host.Request("GET", "/api/v1/"+path, ""); strings.Contains(got, `"app"`) || strings.Contains(got, `"next"`) {
+				t.Errorf("%s: got %s, want neither accounts nor a further page", path, got)
+			}
 		}
-	}
+	})
 }
 
 func TestJSONValues(t *testing.T) {

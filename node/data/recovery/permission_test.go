@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 )
 
 // keyring returns the same keys for every cluster ID.
@@ -27,7 +28,7 @@ var testIdentity = peer.Identity{Cluster: 7, Host: 1, Secret: peer.Secret{42}}
 // runNet runs n until the test ends, and returns its address.
 func runNet(t *testing.T, n *peer.Net) (addr string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := network.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,39 +82,50 @@ func newTestRecovery(t *testing.T, list ...arbitrator) *StoppedHost {
 // Every arbitrator must give permission. ArbitratorLost applies only to those that do not respond.
 func TestFenceNeedsEveryArbitrator(t *testing.T) {
 	yes, w1, w2 := &peer.RecoveryResponse{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
-	gone := arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"}
-	spare := func(a arbitrator) arbitrator { a.spare = true; return a }
+	type starter = func(*testing.T) arbitrator
+	gone := func(*testing.T) arbitrator { return arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"} }
+	responds := func(k peer.Key, reply *peer.RecoveryResponse) starter {
+		return func(t *testing.T) arbitrator { return newArbitrator(t, k, reply) }
+	}
+	spare := func(start starter) starter {
+		return func(t *testing.T) arbitrator { a := start(t); a.spare = true; return a }
+	}
+
 	for name, c := range map[string]struct {
-		list     []arbitrator
+		list     []starter
 		lost     bool
 		is       error  // the expected error
 		wantText string // part of its text; if both are empty, permission is expected
 	}{
-		"both agree":                     {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
-		"the second one refuses":         {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.RecoveryResponse{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
-		"one is lost, one refuses":       {[]arbitrator{gone, newArbitrator(t, w2, &peer.RecoveryResponse{Permission: peer.OtherAlive, Dnode: 2})}, true, nil, "dnode 2 is connected"},
-		"one is lost, one agrees":        {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
-		"one does not answer":            {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
-		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
-		"one ignores the request":        {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "check its log"},
-		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: 99})}, true, nil, "99"},
-		"the spare is down":              {list: []arbitrator{newArbitrator(t, w2, yes), spare(gone)}},
-		"only the spare answers":         {[]arbitrator{gone, spare(newArbitrator(t, w2, yes))}, false, ErrNoArbitrator, ""},
-		"one is lost, the spare refuses": {[]arbitrator{gone, spare(newArbitrator(t, w2, &peer.RecoveryResponse{Permission: peer.OtherAlive, Dnode: 2}))}, true, nil, "dnode 2 is connected"},
+		"both agree":                     {list: []starter{responds(w1, yes), responds(w2, yes)}},
+		"the second one refuses":         {[]starter{responds(w1, yes), responds(w2, &peer.RecoveryResponse{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
+		"one is lost, one refuses":       {[]starter{gone, responds(w2, &peer.RecoveryResponse{Permission: peer.OtherAlive, Dnode: 2})}, true, nil, "dnode 2 is connected"},
+		"one is lost, one agrees":        {list: []starter{gone, responds(w2, yes)}, lost: true},
+		"one does not answer":            {[]starter{gone, responds(w2, yes)}, false, ErrNoArbitrator, ""},
+		"a group has other members":      {[]starter{responds(w1, &peer.RecoveryResponse{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
+		"one ignores the request":        {[]starter{responds(w1, nil)}, true, nil, "check its log"},
+		"one is newer than this program": {[]starter{responds(w1, &peer.RecoveryResponse{Permission: 99})}, true, nil, "99"},
+		"the spare is down":              {list: []starter{responds(w2, yes), spare(gone)}},
+		"only the spare answers":         {[]starter{gone, spare(responds(w2, yes))}, false, ErrNoArbitrator, ""},
+		"one is lost, the spare refuses": {[]starter{gone, spare(responds(w2, &peer.RecoveryResponse{Permission: peer.OtherAlive, Dnode: 2}))}, true, nil, "dnode 2 is connected"},
 		"no arbitrator":                  {},
 	} {
-		r := newTestRecovery(t, c.list...)
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			err := r.Fence(t.Context(), Overrides{ArbitratorLost: c.lost})
-			switch {
-			case c.is == nil && c.wantText == "":
-				if err != nil {
-					t.Error(err)
+			bubble.Run(t, func(t *testing.T) {
+				var list []arbitrator
+				for _, start := range c.list {
+					list = append(list, start(t))
 				}
-			case err == nil, c.is != nil && !errors.Is(err, c.is), !strings.Contains(err.Error(), c.wantText):
-				t.Errorf("got %v, want %v: ... %s", err, c.is, c.wantText)
-			}
+				err := newTestRecovery(t, list...).Fence(t.Context(), Overrides{ArbitratorLost: c.lost})
+				switch {
+				case c.is == nil && c.wantText == "":
+					if err != nil {
+						t.Error(err)
+					}
+				case err == nil, c.is != nil && !errors.Is(err, c.is), !strings.Contains(err.Error(), c.wantText):
+					t.Errorf("got %v, want %v: ... %s", err, c.is, c.wantText)
+				}
+			})
 		})
 	}
 }
@@ -121,16 +133,18 @@ func TestFenceNeedsEveryArbitrator(t *testing.T) {
 // A host that is marked as abandoned cannot be recovered until an operator declares the other hosts
 // lost, even if there is no arbitrator to ask.
 func TestFenceRejectsAbandonedHost(t *testing.T) {
-	r := newTestRecovery(t)
-	if err := r.record.MarkStale("found by dnode 2 (b:6030): "+peer.AbandonedPrefix+" on b:6030", id.UUID{}); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true}); !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "found by dnode 2") {
-		t.Errorf("got %v, want %v", err, ErrSuperseded)
-	}
-	if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true, OthersLost: true}); err != nil {
-		t.Error(err)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		r := newTestRecovery(t)
+		if err := r.record.MarkStale("found by dnode 2 (b:6030): "+peer.AbandonedPrefix+" on b:6030", id.UUID{}); err != nil {
+			t.Fatal(err)
+		}
+		if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true}); !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "found by dnode 2") {
+			t.Errorf("got %v, want %v", err, ErrSuperseded)
+		}
+		if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true, OthersLost: true}); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Hosts that stopped before and during a takeover both need the first arbitrator's permission.

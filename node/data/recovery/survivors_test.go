@@ -15,9 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/network"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -40,7 +42,7 @@ func newTestSite(t *testing.T) *testSite {
 	s := &testSite{t: t, view: &meta.View{Cluster: meta.Cluster{ID: 7, Secret: peer.Secret{1}}, NextDnode: 4, NextGroup: 6}}
 	var members []meta.Member
 	for i := range s.configs {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := network.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		defer l.Close()
 		s.configs[i] = conf.Config{DataDir: t.TempDir(), FQDN: "127.0.0.1", ServerPort: uint16(l.Addr().(*net.TCPAddr).Port)}
@@ -101,61 +103,63 @@ func (s *testSite) run(use func(context.Context, *StoppedHost)) {
 func TestSiteRecoveryResumes(t *testing.T) {
 	for steps, name := range []string{"planned", "saved on the other host", "its WAL is rewritten", "it has finished", "both WALs are rewritten"} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newTestSite(t)
-			var plan record.Recovery
-			s.run(func(ctx context.Context, h *StoppedHost) {
-				var err error
-				plan, err = h.decide(ctx, time.Now())
-				must(t, err)
-			})
-			s.open(1, func(h *StoppedHost) {
-				if h.record.CheckRecovered() == nil {
-					t.Error("the other host may run its replicas after the decision")
-				}
-				share := plan
-				share.Self = 2
-				for _, step := range []func(record.Recovery) error{h.record.BeginRecovery, h.rewriteLog, func(record.Recovery) error { return h.record.EndRecovery(false) }}[:min(steps, 3)] {
-					must(t, step(share))
-				}
-			})
-			if steps == 4 {
-				s.open(0, func(h *StoppedHost) { must(t, h.rewriteLog(plan)) })
-			}
-			s.run(func(ctx context.Context, h *StoppedHost) { must(t, h.Rewrite(ctx, time.Now())) })
-			for i := range s.configs { // host i keeps group i of the plan
-				s.open(i, func(h *StoppedHost) {
-					if h.record.History() != plan.History || h.record.CheckAbandoned(id.UUID{3}) == nil {
-						t.Errorf("dnode %d has not completed the first plan", i+1)
+			bubble.Run(t, func(t *testing.T) {
+				s := newTestSite(t)
+				var plan record.Recovery
+				s.run(func(ctx context.Context, h *StoppedHost) {
+					var err error
+					plan, err = h.decide(ctx, time.Now())
+					must(t, err)
+				})
+				s.open(1, func(h *StoppedHost) {
+					if h.record.CheckRecovered() == nil {
+						t.Error("the other host may run its replicas after the decision")
 					}
-					if g := h.groups[i]; g.Replica != plan.Replicas[i].To || g.Last.Index != 14 {
-						t.Errorf("dnode %d: got %+v, want a log that was rewritten once", i+1, g)
-					}
-					if entries := h.record.Replicas(); h.record.Superseded(entries[i]) || !h.record.Superseded(entries[1-i]) {
-						t.Errorf("dnode %d would run the wrong replicas of %+v", i+1, entries)
+					share := plan
+					share.Self = 2
+					for _, step := range []func(record.Recovery) error{h.record.BeginRecovery, h.rewriteLog, func(record.Recovery) error { return h.record.EndRecovery(false) }}[:min(steps, 3)] {
+						must(t, step(share))
 					}
 				})
-			}
+				if steps == 4 {
+					s.open(0, func(h *StoppedHost) { must(t, h.rewriteLog(plan)) })
+				}
+				s.run(func(ctx context.Context, h *StoppedHost) { must(t, h.Rewrite(ctx, time.Now())) })
+				for i := range s.configs { // host i keeps group i of the plan
+					s.open(i, func(h *StoppedHost) {
+						if h.record.History() != plan.History || h.record.CheckAbandoned(id.UUID{3}) == nil {
+							t.Errorf("dnode %d has not completed the first plan", i+1)
+						}
+						if g := h.groups[i]; g.Replica != plan.Replicas[i].To || g.Last.Index != 14 {
+							t.Errorf("dnode %d: got %+v, want a log that was rewritten once", i+1, g)
+						}
+						if entries := h.record.Replicas(); h.record.Superseded(entries[i]) || !h.record.Superseded(entries[1-i]) {
+							t.Errorf("dnode %d would run the wrong replicas of %+v", i+1, entries)
+						}
+					})
+				}
+			})
 		})
 	}
 }
 
 func TestInterruptedRecoveryNeedsAllSurvivors(t *testing.T) {
-	t.Parallel()
-	s := newTestSite(t)
-	s.run(func(ctx context.Context, h *StoppedHost) {
-		_, err := h.decide(ctx, time.Now())
-		must(t, err)
-	})
-	s.open(0, func(h *StoppedHost) {
-		h.net = peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, h.log)
-		if err := h.findSurvivors(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "--dnode-is-lost 2") {
-			t.Errorf("without dnode 2: got %v", err)
-		}
-		must(t, h.findSurvivors(t.Context(), []id.Host{2}), h.Rewrite(t.Context(), time.Now()))
-		if slices.ContainsFunc(h.record.Replicas(), h.record.Superseded) || h.record.CheckAbandoned(s.view.Dnodes[1].UUID) == nil {
-			t.Error("the plan still depends on dnode 2")
-		}
+	bubble.Run(t, func(t *testing.T) {
+		s := newTestSite(t)
+		s.run(func(ctx context.Context, h *StoppedHost) {
+			_, err := h.decide(ctx, time.Now())
+			must(t, err)
+		})
+		s.open(0, func(h *StoppedHost) {
+			h.net = peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, h.log)
+			if err := h.findSurvivors(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "--dnode-is-lost 2") {
+				t.Errorf("without dnode 2: got %v", err)
+			}
+			must(t, h.findSurvivors(t.Context(), []id.Host{2}), h.Rewrite(t.Context(), time.Now()))
+			if slices.ContainsFunc(h.record.Replicas(), h.record.Superseded) || h.record.CheckAbandoned(s.view.Dnodes[1].UUID) == nil {
+				t.Error("the plan still depends on dnode 2")
+			}
+		})
 	})
 }
 

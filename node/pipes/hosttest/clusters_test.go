@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/pipe"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
@@ -22,7 +23,7 @@ const showStreams, positive = testsite.ShowStreams, testsite.Positive
 var (
 	siteOf, twoSites = testsite.Of, testsite.StartTwo
 	settle, converge = testsite.Settle, testsite.Converge
-	step, yesterday  = testsite.Step, testsite.Yesterday
+	step, yesterday  = bubble.Step, testsite.Yesterday
 )
 
 // The directions of a pipe.

@@ -12,6 +12,7 @@ import (
 )
 
 // TestMirror sets up two-way replication between two clusters using only SQL.
+// It has no bubble, because it checks that the duration of a delivery is measured.
 func TestMirror(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)

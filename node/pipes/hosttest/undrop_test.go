@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
@@ -17,13 +18,14 @@ import (
 func forTableAndStable(t *testing.T, both bool, run func(t *testing.T, a, b *site, target string)) {
 	for _, target := range []string{"TABLE d.m0", "STABLE d.meters"} {
 		t.Run(fmt.Sprint(target, " two-way ", both), func(t *testing.T) {
-			t.Parallel()
-			a, b := twoSites(t)
-			a.Create(t, "d", "VGROUPS 2")
-			writeDays(t, a, 0, 100)
-			startPipe(t, a, b, both)
-			converge(t, a, b, "d", 100)
-			run(t, a, b, target)
+			bubble.Run(t, func(t *testing.T) {
+				a, b := twoSites(t)
+				a.Create(t, "d", "VGROUPS 2")
+				writeDays(t, a, 0, 100)
+				startPipe(t, a, b, both)
+				converge(t, a, b, "d", 100)
+				run(t, a, b, target)
+			})
 		})
 	}
 }
@@ -103,94 +105,98 @@ func TestReplicatedUndropRestoresGrants(t *testing.T) {
 // Whether a DELETE is shipped depends on the statements before it, not on how soon it follows
 // them.
 func TestRemovalRightAfterPipeStatement(t *testing.T) {
-	t.Parallel()
-	a, b := twoSites(t)
-	a.Create(t, "d", "VGROUPS 2")
-	writeDays(t, a, 0, 10)
-	create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
-	deleteDay := func(n int) string { return fmt.Sprint("DELETE FROM d.m0 WHERE ts = ", daysAgo(n)) }
-	a.Run(t, create)
-	converge(t, a, b, "d", 10)
-	for i, around := range [][2]string{{"DROP PIPE p", create}, {"ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1"}} {
-		a.Run(t, around[0], deleteDay(2*i), around[1], deleteDay(2*i+1))
-		settle(t, a)
-		b.AwaitCount(t, "d", 9-i)
-		b.AwaitRows(t, fmt.Sprint("SELECT COUNT(*) AS n FROM d.m0 WHERE ts = ", daysAgo(2*i)), "n=1")
-	}
+	bubble.Run(t, func(t *testing.T) {
+		a, b := twoSites(t)
+		a.Create(t, "d", "VGROUPS 2")
+		writeDays(t, a, 0, 10)
+		create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
+		deleteDay := func(n int) string { return fmt.Sprint("DELETE FROM d.m0 WHERE ts = ", daysAgo(n)) }
+		a.Run(t, create)
+		converge(t, a, b, "d", 10)
+		for i, around := range [][2]string{{"DROP PIPE p", create}, {"ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1"}} {
+			a.Run(t, around[0], deleteDay(2*i), around[1], deleteDay(2*i+1))
+			settle(t, a)
+			b.AwaitCount(t, "d", 9-i)
+			b.AwaitRows(t, fmt.Sprint("SELECT COUNT(*) AS n FROM d.m0 WHERE ts = ", daysAgo(2*i)), "n=1")
+		}
+	})
 }
 
 // A vgroup that has no master during CREATE PIPE may apply a removal before it learns of the pipe.
 func TestRemovalAtVgroupThatMissedCreatePipe(t *testing.T) {
-	t.Parallel()
-	first := testhost.NewHost(t, "", "")
-	second := testhost.NewHost(t, first.Peer, "")
-	for _, p := range []*programs.Process{first, second} {
-		p.Configure("numOfMnodes 1") // the metadata stays available without the second host
-		p.Start()
-	}
-	a := siteOf(t, first).Ready(t)
-	b := testsite.Start(t)
-	programs.Admit(t, first, second)
-	a.AwaitRows(t, "SHOW DNODES", "id=2", "status=ready")
-	a.Create(t, "d", "VGROUPS 2 REPLICA 1")
-	a.Write(t, "d", 0, 8)
-	create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
-	a.Run(t, create)
-	converge(t, a, b, "d", 8)
-	a.Run(t, "DROP PIPE p")
+	bubble.Run(t, func(t *testing.T) {
+		first := testhost.NewHost(t, "", "")
+		second := testhost.NewHost(t, first.Peer, "")
+		for _, p := range []*programs.Process{first, second} {
+			p.Configure("numOfMnodes 1") // the metadata stays available without the second host
+			p.Start()
+		}
+		a := siteOf(t, first).Ready(t)
+		b := testsite.Start(t)
+		programs.Admit(t, first, second)
+		a.AwaitRows(t, "SHOW DNODES", "id=2", "status=ready")
+		a.Create(t, "d", "VGROUPS 2 REPLICA 1")
+		a.Write(t, "d", 0, 8)
+		create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
+		a.Run(t, create)
+		converge(t, a, b, "d", 8)
+		a.Run(t, "DROP PIPE p")
 
-	second.Stop()
-	a.Run(t, create)
-	var removals sync.WaitGroup
-	for i := range 8 {
-		statement := fmt.Sprint([]string{"DELETE FROM", "DROP TABLE"}[i/4], " d.m", i)
-		removals.Go(func() {
-			if _, err := a.Client.Query(t.Context(), statement); err != nil {
-				t.Errorf("%s: %v", statement, err)
-			}
-		})
-	}
-	second.Start()
-	removals.Wait()
-	b.Await(t, "SELECT * FROM d.meters", "no rows", func(l listing) bool { return len(l) == 0 })
+		second.Stop()
+		a.Run(t, create)
+		var removals sync.WaitGroup
+		for i := range 8 {
+			statement := fmt.Sprint([]string{"DELETE FROM", "DROP TABLE"}[i/4], " d.m", i)
+			removals.Go(func() {
+				if _, err := a.Client.Query(t.Context(), statement); err != nil {
+					t.Errorf("%s: %v", statement, err)
+				}
+			})
+		}
+		second.Start()
+		removals.Wait()
+		b.Await(t, "SELECT * FROM d.meters", "no rows", func(l listing) bool { return len(l) == 0 })
+	})
 }
 
 // The vgroups of a database in the trash do not learn of a pipe that is created meanwhile.
 func TestDeleteRightAfterUndropDatabase(t *testing.T) {
-	t.Parallel()
-	a, b := twoSites(t)
-	a.Create(t, "d", "VGROUPS 2")
-	a.Write(t, "d", 0, 8)
-	create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
-	a.Run(t, create)
-	converge(t, a, b, "d", 8)
-	for i := range 4 {
-		a.Run(t, "DROP PIPE p", "DROP DATABASE d", create)
-		var deletion sync.WaitGroup
-		deletion.Go(func() { // the DELETE fails until the database is undropped
-			for deadline := time.Now().Add(wait.Limit); time.Now().Before(deadline); {
-				if _, err := a.Client.Query(t.Context(), fmt.Sprint("DELETE FROM d.m", i)); err == nil {
-					return
+	bubble.Run(t, func(t *testing.T) {
+		a, b := twoSites(t)
+		a.Create(t, "d", "VGROUPS 2")
+		a.Write(t, "d", 0, 8)
+		create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
+		a.Run(t, create)
+		converge(t, a, b, "d", 8)
+		for i := range 4 {
+			a.Run(t, "DROP PIPE p", "DROP DATABASE d", create)
+			var deletion sync.WaitGroup
+			deletion.Go(func() { // the DELETE fails until the database is undropped
+				for deadline := time.Now().Add(wait.Limit); time.Now().Before(deadline); {
+					if _, err := a.Client.Query(t.Context(), fmt.Sprint("DELETE FROM d.m", i)); err == nil {
+						return
+					}
 				}
-			}
-		})
-		a.Run(t, "UNDROP DATABASE d")
-		deletion.Wait()
-		b.AwaitCount(t, "d", 7-i)
-	}
+			})
+			a.Run(t, "UNDROP DATABASE d")
+			deletion.Wait()
+			b.AwaitCount(t, "d", 7-i)
+		}
+	})
 }
 
 func TestUndropMergeReachesTheSink(t *testing.T) {
-	t.Parallel()
-	a, b := twoSites(t)
-	a.Create(t, "d", "VGROUPS 2")
-	a.WriteLines(t, "pump,n=1 v=1,rare=1i\npump,n=2 v=2")
-	startPipe(t, a, b, twoWay)
-	a.Run(t, "DROP STABLE d.pump")
-	a.WriteLines(t, "pump,n=1 v=4")
-	a.Run(t, "UNDROP STABLE d.pump")
-	settle(t, a, b)
-	for _, s := range []*site{a, b} {
-		s.AwaitRows(t, "SELECT SUM(v) AS x, SUM(rare) AS y FROM d.pump", "x=7", "y=1")
-	}
+	bubble.Run(t, func(t *testing.T) {
+		a, b := twoSites(t)
+		a.Create(t, "d", "VGROUPS 2")
+		a.WriteLines(t, "pump,n=1 v=1,rare=1i\npump,n=2 v=2")
+		startPipe(t, a, b, twoWay)
+		a.Run(t, "DROP STABLE d.pump")
+		a.WriteLines(t, "pump,n=1 v=4")
+		a.Run(t, "UNDROP STABLE d.pump")
+		settle(t, a, b)
+		for _, s := range []*site{a, b} {
+			s.AwaitRows(t, "SELECT SUM(v) AS x, SUM(rare) AS y FROM d.pump", "x=7", "y=1")
+		}
+	})
 }

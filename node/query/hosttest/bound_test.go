@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
@@ -35,50 +36,51 @@ var boundValues = []struct {
 // TestBoundEqualsLiteral checks that a bound parameter instead of a literal does not change a result,
 // and that both find exactly the row that they have stored. One of the two hosts forwards each fragment.
 func TestBoundEqualsLiteral(t *testing.T) {
-	t.Parallel()
-	pair := testhost.StartPair(t)
-	pair.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1 KEEP 36500")
-	for h, host := range pair.Hosts {
-		conn := wstest.Login(t, host.HTTP, "root", "taosdata")
-		for i, v := range sample.From(t, boundValues) {
-			table := fmt.Sprintf("d.s%d_%d", h, i)
-			expand := strings.NewReplacer("$type", v.declaration, "$t", table, "$other", v.neighbour).Replace
-			withLiteral := func(text string) []byte {
-				text = strings.ReplaceAll(expand(text), "?", v.literal)
-				return readBlocks(t, conn, text, conn.Query(0, text))
-			}
-			withBound := func(text string) []byte {
-				text = expand(text)
-				return readBlocks(t, conn, text, execBound(conn, text, v.boundAs, wstest.Pack(v.bound)))
-			}
-			withLiteral("CREATE STABLE $t (ts TIMESTAMP, n INT, v $type) TAGS (g $type)")
-			withLiteral("INSERT INTO $t_a USING $t TAGS (?) VALUES (1, 1, ?) $t_b USING $t TAGS ($other) VALUES (2, 2, $other)")
-			withBound("INSERT INTO $t_a VALUES (3, 1, ?)")
-			rowsWhere := func(condition string) string { return "SELECT ts FROM $t WHERE " + condition + " ORDER BY ts" }
-			for _, c := range [][2]string{
-				{"# = ?", "n = 1"}, {"? = #", "n = 1"}, {"# <> ?", "n = 2"}, {"# IN (?)", "n = 1"}, {"# NOT IN (?)", "n = 2"},
-				{"# BETWEEN ? AND ?", "n = 1"}, {"# < ? OR # > ?", "n = 2"}, {"CASE # WHEN ? THEN true END", "n = 1"},
-			} {
-				want := withLiteral(rowsWhere(c[1]))
-				for _, operand := range []string{"v", "g"} {
-					text := rowsWhere(strings.ReplaceAll(c[0], "#", operand))
-					if literal, bound := withLiteral(text), withBound(text); !bytes.Equal(literal, want) || !bytes.Equal(bound, want) {
-						t.Errorf("%s %s: %s:\nliteral %x\nbound   %x\nwant    %x", v.declaration, v.literal, text, literal, bound, want)
+	bubble.Run(t, func(t *testing.T) {
+		pair := testhost.StartPair(t)
+		pair.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1 KEEP 36500")
+		for h, host := range pair.Hosts {
+			conn := wstest.Login(t, host.HTTP, "root", "taosdata")
+			for i, v := range sample.From(t, boundValues) {
+				table := fmt.Sprintf("d.s%d_%d", h, i)
+				expand := strings.NewReplacer("$type", v.declaration, "$t", table, "$other", v.neighbour).Replace
+				withLiteral := func(text string) []byte {
+					text = strings.ReplaceAll(expand(text), "?", v.literal)
+					return readBlocks(t, conn, text, conn.Query(0, text))
+				}
+				withBound := func(text string) []byte {
+					text = expand(text)
+					return readBlocks(t, conn, text, execBound(conn, text, v.boundAs, wstest.Pack(v.bound)))
+				}
+				withLiteral("CREATE STABLE $t (ts TIMESTAMP, n INT, v $type) TAGS (g $type)")
+				withLiteral("INSERT INTO $t_a USING $t TAGS (?) VALUES (1, 1, ?) $t_b USING $t TAGS ($other) VALUES (2, 2, $other)")
+				withBound("INSERT INTO $t_a VALUES (3, 1, ?)")
+				rowsWhere := func(condition string) string { return "SELECT ts FROM $t WHERE " + condition + " ORDER BY ts" }
+				for _, c := range [][2]string{
+					{"# = ?", "n = 1"}, {"? = #", "n = 1"}, {"# <> ?", "n = 2"}, {"# IN (?)", "n = 1"}, {"# NOT IN (?)", "n = 2"},
+					{"# BETWEEN ? AND ?", "n = 1"}, {"# < ? OR # > ?", "n = 2"}, {"CASE # WHEN ? THEN true END", "n = 1"},
+				} {
+					want := withLiteral(rowsWhere(c[1]))
+					for _, operand := range []string{"v", "g"} {
+						text := rowsWhere(strings.ReplaceAll(c[0], "#", operand))
+						if literal, bound := withLiteral(text), withBound(text); !bytes.Equal(literal, want) || !bytes.Equal(bound, want) {
+							t.Errorf("%s %s: %s:\nliteral %x\nbound   %x\nwant    %x", v.declaration, v.literal, text, literal, bound, want)
+						}
 					}
 				}
-			}
-			if v.boundAs == sql.TypeFloat || v.boundAs == sql.TypeTimestamp {
-				if !bytes.Equal(withBound("SELECT ? FROM $t_a"), withLiteral("SELECT v FROM $t_a")) {
-					t.Errorf("a bound %s has lost its type", v.boundAs)
+				if v.boundAs == sql.TypeFloat || v.boundAs == sql.TypeTimestamp {
+					if !bytes.Equal(withBound("SELECT ? FROM $t_a"), withLiteral("SELECT v FROM $t_a")) {
+						t.Errorf("a bound %s has lost its type", v.boundAs)
+					}
+				}
+				want := withLiteral(rowsWhere("n = 2"))
+				withBound("DELETE FROM $t WHERE g = ?")
+				if got := withLiteral(rowsWhere("true")); !bytes.Equal(got, want) {
+					t.Errorf("%s %s: DELETE left %x, want %x", v.declaration, v.literal, got, want)
 				}
 			}
-			want := withLiteral(rowsWhere("n = 2"))
-			withBound("DELETE FROM $t WHERE g = ?")
-			if got := withLiteral(rowsWhere("true")); !bytes.Equal(got, want) {
-				t.Errorf("%s %s: DELETE left %x, want %x", v.declaration, v.literal, got, want)
-			}
 		}
-	}
+	})
 }
 
 // execBound runs a statement with the same value for all its placeholders.

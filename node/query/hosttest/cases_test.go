@@ -20,7 +20,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
-	"github.com/tarbitrator/tarbitrator/test/support/wait"
 )
 
 // A testCase is one line of a file in testdata/cases. The README there describes the fields.
@@ -139,7 +138,7 @@ func (db *database) post(t *testing.T, c testCase) (r response) {
 	}
 	user, password, _ := strings.Cut(cmp.Or(db.expand(c.As), "root:taosdata"), ":")
 	req.SetBasicAuth(user, password)
-	resp, err := (&http.Client{Timeout: wait.Limit}).Do(req)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		t.Fatalf("%s: %v", c.SQL, err)
 	}

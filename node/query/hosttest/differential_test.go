@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/resultset"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
@@ -24,52 +25,53 @@ var (
 // with those of a naive evaluator. The evaluator follows TDengine's documented behaviour except for
 // docs/reference/tdengine.md, and must not use the parser or the query engine.
 func TestDifferential(t *testing.T) {
-	t.Parallel()
-	g := &generator{Rand: rand.New(rand.NewPCG(seeds.For(t), 0))}
-	pair := testhost.StartPair(t)
-	pair.Exec("CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
-	config := client.DefaultConfig()
-	config.Database = "plant"
-	clients := each(pair.Hosts, func(h *programs.Process) *client.Client { return programs.DialWith(t, config, h) })
-	pair.Exec("CREATE DATABASE " + otherDatabase + " REPLICA 2 VGROUPS 1 KEEP 36500")
-	config.Database = otherDatabase
-	other := programs.DialWith(t, config, pair.Hosts[0])
-	execute := func(statements []string) {
-		for _, s := range statements {
-			programs.Query(t, clients[0], s)
-			programs.Query(t, other, s)
+	bubble.Run(t, func(t *testing.T) {
+		g := &generator{Rand: rand.New(rand.NewPCG(seeds.For(t), 0))}
+		pair := testhost.StartPair(t)
+		pair.Exec("CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
+		config := client.DefaultConfig()
+		config.Database = "plant"
+		clients := each(pair.Hosts, func(h *programs.Process) *client.Client { return programs.DialWith(t, config, h) })
+		pair.Exec("CREATE DATABASE " + otherDatabase + " REPLICA 2 VGROUPS 1 KEEP 36500")
+		config.Database = otherDatabase
+		other := programs.DialWith(t, config, pair.Hosts[0])
+		execute := func(statements []string) {
+			for _, s := range statements {
+				programs.Query(t, clients[0], s)
+				programs.Query(t, other, s)
+			}
 		}
-	}
 
-	execute(g.create())
-	divisor := 1
-	if testing.Short() {
-		divisor = 10
-	}
-	execute(g.write(divisor))
-	compareQueries(t, g, "heads", clients...)
+		execute(g.create())
+		divisor := 1
+		if testing.Short() {
+			divisor = 10
+		}
+		execute(g.write(divisor))
+		compareQueries(t, g, "heads", clients...)
 
-	pair.RestartHosts() // a clean stop flushes the heads
-	pair.AwaitHealthy()
-	compareQueries(t, g, "files", clients...)
+		pair.RestartHosts() // a clean stop flushes the heads
+		pair.AwaitHealthy()
+		compareQueries(t, g, "files", clients...)
 
-	execute(g.write(4 * divisor))
-	compareQueries(t, g, "heads and files", clients...)
+		execute(g.write(4 * divisor))
+		compareQueries(t, g, "heads and files", clients...)
 
-	if testing.Short() {
-		return // the failover needs much data
-	}
-	for _, s := range bulkStatements() {
-		programs.Query(t, clients[0], s)
-	}
-	pair.AwaitHealthy()
-	master := pair.Master("plant")
-	survivor := clients[1-master]
-	var queries sync.WaitGroup
-	defer queries.Wait()
-	readBulk(t, survivor, func() {
-		queries.Go(func() { compareQueries(t, g, "failover", survivor) })
-		pair.Hosts[master].Stop()
+		if testing.Short() {
+			return // the failover needs much data
+		}
+		for _, s := range bulkStatements() {
+			programs.Query(t, clients[0], s)
+		}
+		pair.AwaitHealthy()
+		master := pair.Master("plant")
+		survivor := clients[1-master]
+		var queries sync.WaitGroup
+		defer queries.Wait()
+		readBulk(t, survivor, func() {
+			queries.Go(func() { compareQueries(t, g, "failover", survivor) })
+			pair.Hosts[master].Stop()
+		})
 	})
 }
 

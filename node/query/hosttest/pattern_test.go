@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -123,22 +124,23 @@ var patternQueries = []string{
 }
 
 func TestPatternEqualsUnionAll(t *testing.T) {
-	t.Parallel()
-	h, unionOf := newFleet(t, rand.New(rand.NewPCG(seeds.For(t), 0)))
-	gateways := map[string]*query.Engine{"small": h.newGateway(200), "whole": h.gateway}
-	for _, table := range []string{"st", "p1"} {
-		for _, text := range patternQueries {
-			from := func(source string) string {
-				return strings.NewReplacer("#", source, "@1", fmt.Sprint(start+40), "@2", fmt.Sprint(start+150)).Replace(text)
-			}
-			want := run(t, h.gateway, from(unionOf(table)))
-			for pages, e := range gateways {
-				if got := run(t, e, from("`ship_*`."+table)); !slices.Equal(got, want) {
-					t.Errorf("table %s, %s pages: %s:\n got %q\nwant %q", table, pages, text, got, want)
+	bubble.Run(t, func(t *testing.T) {
+		h, unionOf := newFleet(t, rand.New(rand.NewPCG(seeds.For(t), 0)))
+		gateways := map[string]*query.Engine{"small": h.newGateway(200), "whole": h.gateway}
+		for _, table := range []string{"st", "p1"} {
+			for _, text := range patternQueries {
+				from := func(source string) string {
+					return strings.NewReplacer("#", source, "@1", fmt.Sprint(start+40), "@2", fmt.Sprint(start+150)).Replace(text)
+				}
+				want := run(t, h.gateway, from(unionOf(table)))
+				for pages, e := range gateways {
+					if got := run(t, e, from("`ship_*`."+table)); !slices.Equal(got, want) {
+						t.Errorf("table %s, %s pages: %s:\n got %q\nwant %q", table, pages, text, got, want)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 // newShips creates the databases ship_a, ship_b and ship_c, whose table p1 has one row with the flow 1, 2 or 3.
@@ -152,9 +154,9 @@ func newShips(t *testing.T) *host {
 }
 
 func TestPatternColumns(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	h.patternScript(t, `
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		h.patternScript(t, `
 		ALTER STABLE ship_c.pumps ADD COLUMN rpm INT
 		ALTER STABLE ship_c.pumps ADD TAG dbname VARCHAR(9)
 		ALTER TABLE ship_c.p1 SET TAG dbname = 'ship_a'
@@ -174,54 +176,57 @@ func TestPatternColumns(t *testing.T) {
 		CREATE TABLE ship_a.total (ts TIMESTAMP, flow INT)
 		INSERT INTO ship_a.total SELECT LAST(ts), SUM(flow) FROM "*".pumps
 		SELECT dbname, flow FROM "*".total => ship_a 6`)
-	h.patternScript(t, fmt.Sprintf(`
+		h.patternScript(t, fmt.Sprintf(`
 		SELECT * FROM "ship_*".pumps => %[1]d 1 NULL 7, %[1]d 2 NULL 7, %[1]d 3 NULL 7
 		SELECT * FROM "ship_*".p1 WHERE flow = 1 => %[1]d 1 NULL`, start))
+	})
 }
 
 // Leaders read the last values of many columns in another way (see exec.sparseAggregation).
 func TestPatternWithManyColumns(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	const added = catalog.ManyColumns + 1
-	for i := range added {
-		run(t, h.gateway, fmt.Sprintf("ALTER STABLE ship_b.pumps ADD COLUMN c%d INT", i))
-	}
-	h.patternScript(t, fmt.Sprintf(`
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		const added = catalog.ManyColumns + 1
+		for i := range added {
+			run(t, h.gateway, fmt.Sprintf("ALTER STABLE ship_b.pumps ADD COLUMN c%d INT", i))
+		}
+		h.patternScript(t, fmt.Sprintf(`
 		ALTER STABLE ship_c.pumps ADD COLUMN rpm INT
 		INSERT INTO ship_b.p1 (ts, c0) VALUES (%[2]d, 5)
 		SELECT dbname, LAST(*) FROM "*".pumps WHERE dbname < 'ship_c' PARTITION BY dbname => ship_a %[1]d 1 NULL%[3]s, ship_b %[2]d 2 5%[3]s
 		SELECT LAST_ROW(*) FROM "*".pumps WHERE rpm IS NULL => %[2]d NULL 5%[3]s`, start, start+1, strings.Repeat(" NULL", added)))
+	})
 }
 
 func TestPatternConflicts(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	h.create(t, "ship_0", 1, "ms", "CREATE STABLE $.pumps (ts TIMESTAMP, flow DOUBLE, hall INT) TAGS (n INT)", "INSERT INTO $.p1 USING $.pumps TAGS (1) VALUES (NOW, 1.5, 1)")
-	h.patternScript(t, `
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		h.create(t, "ship_0", 1, "ms", "CREATE STABLE $.pumps (ts TIMESTAMP, flow DOUBLE, hall INT) TAGS (n INT)", "INSERT INTO $.p1 USING $.pumps TAGS (1) VALUES (NOW, 1.5, 1)")
+		h.patternScript(t, `
 		SELECT SUM(flow) FROM "*".pumps => 0x2605 Invalid value type: flow is a column of type DOUBLE in database ship_0, but a column of type INT in others: add WHERE dbname <> 'ship_0', and query ship_0.pumps separately
 		SELECT COUNT(*) FROM "*".pumps WHERE hall = 7 => 0x2605 Invalid value type: hall is a column of type INT in database ship_0, but a tag of type INT in others
 		SELECT SUM(flow) FROM "*".pumps WHERE dbname <> 'ship_0' => 6
 		SELECT COUNT(*), MAX(n) FROM "*".pumps => 4 1
 		SELECT SUM(flow) FROM (SELECT dbname, * FROM "*".pumps) WHERE dbname > 'ship_0' => 6`)
-	h.Exec("DROP DATABASE ship_0")
-	h.create(t, "ship_1", 1, "us", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)")
-	h.patternScript(t, `
+		h.Exec("DROP DATABASE ship_0")
+		h.create(t, "ship_1", 1, "us", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)")
+		h.patternScript(t, `
 		SELECT COUNT(*) FROM "*".pumps => 0x2605 Invalid value type: the timestamp is ts with precision us in database ship_1, but ts with precision ms in others
 		SELECT COUNT(*) FROM "*".pumps WHERE dbname <> 'ship_1' AND ts > NOW - 1d => 3`)
-	h.Exec("DROP DATABASE ship_1")
-	h.create(t, "ship_plain", 1, "ms", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)", "INSERT INTO $.pumps VALUES (NOW, 9)")
-	h.patternScript(t, `SELECT tbname, hall, flow FROM "*".pumps WHERE flow > 2 ORDER BY ts DESC => pumps NULL 9, p1 7 3`)
+		h.Exec("DROP DATABASE ship_1")
+		h.create(t, "ship_plain", 1, "ms", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)", "INSERT INTO $.pumps VALUES (NOW, 9)")
+		h.patternScript(t, `SELECT tbname, hall, flow FROM "*".pumps WHERE flow > 2 ORDER BY ts DESC => pumps NULL 9, p1 7 3`)
+	})
 }
 
 // An answer does not depend on the databases that the account may not read.
 func TestPatternRights(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	h.create(t, "ship_secret", 1, "ns", "CREATE STABLE $.pumps (ts TIMESTAMP, flow DOUBLE, salary INT) TAGS (hall INT)")
-	h.Exec("CREATE USER joe PASS 'something'", "CREATE USER nobody PASS 'something'",
-		"GRANT READ ON ship_a.* TO joe", "GRANT READ ON ship_b.pumps TO joe", "GRANT READ ON ship_c.p1 TO joe", "GRANT WRITE ON ship_secret.* TO joe")
-	h.patternScript(t, `
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		h.create(t, "ship_secret", 1, "ns", "CREATE STABLE $.pumps (ts TIMESTAMP, flow DOUBLE, salary INT) TAGS (hall INT)")
+		h.Exec("CREATE USER joe PASS 'something'", "CREATE USER nobody PASS 'something'",
+			"GRANT READ ON ship_a.* TO joe", "GRANT READ ON ship_b.pumps TO joe", "GRANT READ ON ship_c.p1 TO joe", "GRANT WRITE ON ship_secret.* TO joe")
+		h.patternScript(t, `
 		joe: SELECT dbname, flow FROM "*".pumps => ship_a 1, ship_b 2
 		joe: SELECT dbname, flow FROM "*".p1 => ship_a 1, ship_b 2, ship_c 3
 		joe: SELECT flow FROM "*".pumps WHERE dbname = 'ship_secret' =>
@@ -231,39 +236,42 @@ func TestPatternRights(t *testing.T) {
 		joe: EXPLAIN SELECT flow FROM "*".pumps => -> Scan [requests=2 tables=all] SELECT flow FROM "*".pumps
 		joe: SELECT flow FROM "*".pumps UNION SELECT flow FROM ship_c.pumps => 0x2644 Permission denied
 		joe: INSERT INTO ship_a.p1 SELECT ts, flow FROM "*".pumps => 0x2644 Permission denied`)
-	h.patternScript(t, `nobody: SELECT flow FROM "*".pumps => 0x2603 Table does not exist`)
+		h.patternScript(t, `nobody: SELECT flow FROM "*".pumps => 0x2603 Table does not exist`)
+	})
 }
 
 func TestMisplacedPatterns(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	const stream = " AS SELECT _wstart, MAX(flow) m FROM %s.pumps PARTITION BY tbname INTERVAL(1m)"
-	for _, statement := range []string{
-		"DELETE FROM $.pumps", "UNDELETE FROM $.pumps ID 1", "DROP TABLE IF EXISTS $.p1", "DROP DATABASE IF EXISTS $", "CREATE DATABASE $", "ALTER DATABASE $ KEEP 9",
-		"INSERT INTO $.p1 VALUES (NOW, 1)", "INSERT INTO $.p1 SELECT * FROM $.p1", "CREATE TABLE $.t (ts TIMESTAMP, v INT)", "ALTER STABLE $.pumps ADD TAG n INT",
-		"CREATE STREAM s INTO ship_a.t" + fmt.Sprintf(stream, "$"), "CREATE STREAM s INTO $.t" + fmt.Sprintf(stream, "ship_a"),
-		"GRANT READ ON $.* TO root", "REVOKE READ ON $.pumps FROM root", "USE $", "DESCRIBE $.pumps", "SHOW $.STABLES", "UNDROP DATABASE old AS $",
-	} {
-		if _, err := answer(t.Context(), h.engine, root, strings.ReplaceAll(statement, "$", "`ship_*`")); !strings.Contains(fmt.Sprint(err), "only the FROM of a query takes a pattern") {
-			t.Errorf("%s: got %v", statement, err)
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		const stream = " AS SELECT _wstart, MAX(flow) m FROM %s.pumps PARTITION BY tbname INTERVAL(1m)"
+		for _, statement := range []string{
+			"DELETE FROM $.pumps", "UNDELETE FROM $.pumps ID 1", "DROP TABLE IF EXISTS $.p1", "DROP DATABASE IF EXISTS $", "CREATE DATABASE $", "ALTER DATABASE $ KEEP 9",
+			"INSERT INTO $.p1 VALUES (NOW, 1)", "INSERT INTO $.p1 SELECT * FROM $.p1", "CREATE TABLE $.t (ts TIMESTAMP, v INT)", "ALTER STABLE $.pumps ADD TAG n INT",
+			"CREATE STREAM s INTO ship_a.t" + fmt.Sprintf(stream, "$"), "CREATE STREAM s INTO $.t" + fmt.Sprintf(stream, "ship_a"),
+			"GRANT READ ON $.* TO root", "REVOKE READ ON $.pumps FROM root", "USE $", "DESCRIBE $.pumps", "SHOW $.STABLES", "UNDROP DATABASE old AS $",
+		} {
+			if _, err := answer(t.Context(), h.engine, root, strings.ReplaceAll(statement, "$", "`ship_*`")); !strings.Contains(fmt.Sprint(err), "only the FROM of a query takes a pattern") {
+				t.Errorf("%s: got %v", statement, err)
+			}
 		}
-	}
+	})
 }
 
 func TestPatternReadsOnlySelectedDatabases(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	for text, want := range map[string]string{
-		"SELECT SUM(flow) FROM `*`.pumps":                                          "[requests=3 tables=all] SELECT sum(flow)",
-		"SELECT SUM(flow) FROM `*`.pumps WHERE dbname IN ('ship_a', 'ship_b')":     "[requests=2 ",
-		"SELECT * FROM (SELECT dbname d, flow FROM `*`.pumps) WHERE d LIKE '%c'":   "[requests=1 ",
-		"SELECT flow FROM `*`.pumps WHERE dbname = 'ship_a' OR flow = 1":           "[requests=3 ",
-		"SELECT flow FROM `*`.pumps WHERE dbname = 'ship_a' AND dbname = 'ship_b'": "[requests=0 ",
-	} {
-		if got := strings.Join(run(t, h.gateway, "EXPLAIN "+text), "\n"); !strings.Contains(got, want) {
-			t.Errorf("%s: got %s, want %s", text, got, want)
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		for text, want := range map[string]string{
+			"SELECT SUM(flow) FROM `*`.pumps":                                          "[requests=3 tables=all] SELECT sum(flow)",
+			"SELECT SUM(flow) FROM `*`.pumps WHERE dbname IN ('ship_a', 'ship_b')":     "[requests=2 ",
+			"SELECT * FROM (SELECT dbname d, flow FROM `*`.pumps) WHERE d LIKE '%c'":   "[requests=1 ",
+			"SELECT flow FROM `*`.pumps WHERE dbname = 'ship_a' OR flow = 1":           "[requests=3 ",
+			"SELECT flow FROM `*`.pumps WHERE dbname = 'ship_a' AND dbname = 'ship_b'": "[requests=0 ",
+		} {
+			if got := strings.Join(run(t, h.gateway, "EXPLAIN "+text), "\n"); !strings.Contains(got, want) {
+				t.Errorf("%s: got %s, want %s", text, got, want)
+			}
 		}
-	}
+	})
 }
 
 // fillShips gives each ship enough rows that a result of all of them has several pages.
@@ -287,40 +295,43 @@ func TestChangeDuringPatternQuery(t *testing.T) {
 		"REVOKE READ ON ship_c.* FROM joe": "Permission denied",
 	} {
 		t.Run(change, func(t *testing.T) {
-			h := newShips(t)
-			rowsEach := fillShips(t, h)
-			h.Exec("CREATE USER joe PASS 'something'", "GRANT READ ON ship_a.* TO joe", "GRANT READ ON ship_b.* TO joe", "GRANT READ ON ship_c.* TO joe")
-			user := "root" // joe's grants would go with a dropped database
-			if strings.HasPrefix(change, "REVOKE") {
-				user = "joe"
-			}
-			r, err := h.gateway.Run(t.Context(), access.Session{User: user}, []byte(longRowsOfShips))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer r.Close()
-			for rows := r.Rows; rows <= rowsEach; rows += r.Rows { // ship_c has then sent its first page
-				if _, err := r.Next(t.Context()); err != nil {
+			bubble.Run(t, func(t *testing.T) {
+				h := newShips(t)
+				rowsEach := fillShips(t, h)
+				h.Exec("CREATE USER joe PASS 'something'", "GRANT READ ON ship_a.* TO joe", "GRANT READ ON ship_b.* TO joe", "GRANT READ ON ship_c.* TO joe")
+				user := "root" // joe's grants would go with a dropped database
+				if strings.HasPrefix(change, "REVOKE") {
+					user = "joe"
+				}
+				r, err := h.gateway.Run(t.Context(), access.Session{User: user}, []byte(longRowsOfShips))
+				if err != nil {
 					t.Fatal(err)
 				}
-			}
-			h.Exec(change)
-			for more := true; more && err == nil; {
-				more, err = r.Next(t.Context())
-			}
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %q", err, want)
-			}
-			h.patternScript(t, `joe: SELECT DISTINCT dbname FROM "*".pumps => ship_a, ship_b`)
+				defer r.Close()
+				for rows := r.Rows; rows <= rowsEach; rows += r.Rows { // ship_c has then sent its first page
+					if _, err := r.Next(t.Context()); err != nil {
+						t.Fatal(err)
+					}
+				}
+				h.Exec(change)
+				for more := true; more && err == nil; {
+					more, err = r.Next(t.Context())
+				}
+				if err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("got %v, want %q", err, want)
+				}
+				h.patternScript(t, `joe: SELECT DISTINCT dbname FROM "*".pumps => ship_a, ship_b`)
+			})
 		})
 	}
 }
 
 func TestInsertSelectFromPatternWithItsTarget(t *testing.T) {
-	t.Parallel()
-	h := newShips(t)
-	rowsEach := fillShips(t, h)
-	run(t, h.gateway, "ALTER STABLE ship_c.pumps ADD COLUMN note VARCHAR(1000)")
-	run(t, h.gateway, "INSERT INTO ship_c.p1 SELECT ts + 10m, flow, REPEAT('x', 1000) FROM `*`.pumps WHERE ts < NOW")
-	h.script(t, fmt.Sprintf("SELECT COUNT(*) FROM ship_c.p1 => %d", 2*rowsEach))
+	bubble.Run(t, func(t *testing.T) {
+		h := newShips(t)
+		rowsEach := fillShips(t, h)
+		run(t, h.gateway, "ALTER STABLE ship_c.pumps ADD COLUMN note VARCHAR(1000)")
+		run(t, h.gateway, "INSERT INTO ship_c.p1 SELECT ts + 10m, flow, REPEAT('x', 1000) FROM `*`.pumps WHERE ts < NOW")
+		h.script(t, fmt.Sprintf("SELECT COUNT(*) FROM ship_c.p1 => %d", 2*rowsEach))
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -17,23 +18,25 @@ func checkReplicas(c *testhost.Cluster, database, want string) {
 }
 
 func TestDatabaseSurvivesOneHostByDefault(t *testing.T) {
-	t.Parallel()
-	c := testhost.StartPair(t)
-	c.Exec("CREATE DATABASE d", "CREATE STABLE d.st (ts TIMESTAMP, v INT) TAGS (k INT)",
-		"INSERT INTO d.c USING d.st TAGS (0) VALUES (NOW, 1) d.cc USING d.st TAGS (1) VALUES (NOW, 2)")
-	c.Hosts[1].Stop()
-	c.Client = programs.Dial(t, c.Hosts[0])
-	c.AwaitCells("SELECT SUM(v) FROM d.st", "3")
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.StartPair(t)
+		c.Exec("CREATE DATABASE d", "CREATE STABLE d.st (ts TIMESTAMP, v INT) TAGS (k INT)",
+			"INSERT INTO d.c USING d.st TAGS (0) VALUES (NOW, 1) d.cc USING d.st TAGS (1) VALUES (NOW, 2)")
+		c.Hosts[1].Stop()
+		c.Client = programs.Dial(t, c.Hosts[0])
+		c.AwaitCells("SELECT SUM(v) FROM d.st", "3")
 
-	c.Exec("CREATE DATABASE during_outage VGROUPS 1")
-	checkReplicas(c, "during_outage", "2")
+		c.Exec("CREATE DATABASE during_outage VGROUPS 1")
+		checkReplicas(c, "during_outage", "2")
+	})
 }
 
 func TestKeyReplicaOverridesTheDefault(t *testing.T) {
-	t.Parallel()
-	c := testhost.StartPair(t, "replica 1")
-	c.Exec("CREATE DATABASE d VGROUPS 1")
-	checkReplicas(c, "d", "1")
-	c.Request(http.MethodPost, "/query?q=CREATE+DATABASE+collected", "")
-	checkReplicas(c, "collected", "2")
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.StartPair(t, "replica 1")
+		c.Exec("CREATE DATABASE d VGROUPS 1")
+		checkReplicas(c, "d", "1")
+		c.Request(http.MethodPost, "/query?q=CREATE+DATABASE+collected", "")
+		checkReplicas(c, "collected", "2")
+	})
 }

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/cli/backups"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // startUnevenPlant has one reading of 100 in an hour, and 59 readings of 0 in the next. Only the second hour has rpm.
 func startUnevenPlant(t *testing.T) heldPlant {
-	t.Parallel()
 	p := startHeldPlant(t)
 	p.Exec("CREATE DATABASE days VGROUPS 1")
 	lines := []string{fmt.Sprint("m kw=100,on=true ", p.atMinute(0))}
@@ -54,53 +54,59 @@ func TestMeansOfChain(t *testing.T) {
 		"no aliases":          {"AVG(kw)", "AVG(`avg(kw)`) a", "ROUND(a, 2)", "1.67"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := startUnevenPlant(t)
-			p.Exec(hourlyStream(c.first), dailyStream(c.second))
-			p.AwaitCells("SELECT "+c.results+" FROM days.m", c.want)
+			bubble.Run(t, func(t *testing.T) {
+				p := startUnevenPlant(t)
+				p.Exec(hourlyStream(c.first), dailyStream(c.second))
+				p.AwaitCells("SELECT "+c.results+" FROM days.m", c.want)
+			})
 		})
 	}
 }
 
 func TestWeightsPassAlongChain(t *testing.T) {
-	p := startUnevenPlant(t)
-	p.Write("plant", fmt.Sprint("m kw=60 ", p.atMinute(6*60)))
-	quarters := strings.Replace(dailyStream("AVG(*)"), "24h", "6h", 1)
-	p.Exec("CREATE STREAM third INTO long.* AS SELECT _wstart, AVG(*) FROM days.* PARTITION BY tbname INTERVAL(24h)",
-		quarters, hourlyStream("AVG(*)"))
-	const result = "SELECT ROUND(kw * _n_kw__weight), _n_kw__weight FROM long.m"
-	p.AwaitCells(result, "160 61")
+	bubble.Run(t, func(t *testing.T) {
+		p := startUnevenPlant(t)
+		p.Write("plant", fmt.Sprint("m kw=60 ", p.atMinute(6*60)))
+		quarters := strings.Replace(dailyStream("AVG(*)"), "24h", "6h", 1)
+		p.Exec("CREATE STREAM third INTO long.* AS SELECT _wstart, AVG(*) FROM days.* PARTITION BY tbname INTERVAL(24h)",
+			quarters, hourlyStream("AVG(*)"))
+		const result = "SELECT ROUND(kw * _n_kw__weight), _n_kw__weight FROM long.m"
+		p.AwaitCells(result, "160 61")
 
-	// A count that falls is a correction, and no loss.
-	p.Exec(fmt.Sprintf("DELETE FROM plant.m WHERE _ts >= %d AND _ts < %d", p.atMinute(70), p.atMinute(120)))
-	p.AwaitCells(result, "160 12")
+		// A count that falls is a correction, and no loss.
+		p.Exec(fmt.Sprintf("DELETE FROM plant.m WHERE _ts >= %d AND _ts < %d", p.atMinute(70), p.atMinute(120)))
+		p.AwaitCells(result, "160 12")
 
-	// The weights outlive the first stream, but follow one that holds its values.
-	p.Exec("DROP STREAM hourly", fmt.Sprintf("DELETE FROM history.m WHERE _ts = %d", p.atMinute(0)))
-	p.AwaitCells(result, "60 11")
-	p.Exec(hourlyStream("HELD_AVG(*, 1m)"))
-	p.AwaitCells(result, "160 3")
+		// The weights outlive the first stream, but follow one that holds its values.
+		p.Exec("DROP STREAM hourly", fmt.Sprintf("DELETE FROM history.m WHERE _ts = %d", p.atMinute(0)))
+		p.AwaitCells(result, "60 11")
+		p.Exec(hourlyStream("HELD_AVG(*, 1m)"))
+		p.AwaitCells(result, "160 3")
+	})
 }
 
 // The target has a mean without weights, as release 0.7.0 has left it.
 func TestStoredChainKeepsItsMeaning(t *testing.T) {
-	p := startUnevenPlant(t)
-	p.Exec(hourlyStream("AVG(*)"))
-	p.awaitHours()
-	p.Exec(dailyStream("HELD_AVG(*, 1h)"))
-	p.AwaitCells("SELECT kw FROM days.m", "50")
-	p.Exec("DROP STREAM daily", strings.Replace(dailyStream("AVG(*)"), "INTO", "OWNER root INTO", 1))
-	p.Write("plant", fmt.Sprint("m kw=20 ", p.atMinute(180)))
-	p.AwaitCells("SELECT kw FROM days.m", "40")
+	bubble.Run(t, func(t *testing.T) {
+		p := startUnevenPlant(t)
+		p.Exec(hourlyStream("AVG(*)"))
+		p.awaitHours()
+		p.Exec(dailyStream("HELD_AVG(*, 1h)"))
+		p.AwaitCells("SELECT kw FROM days.m", "50")
+		p.Exec("DROP STREAM daily", strings.Replace(dailyStream("AVG(*)"), "INTO", "OWNER root INTO", 1))
+		p.Write("plant", fmt.Sprint("m kw=20 ", p.atMinute(180)))
+		p.AwaitCells("SELECT kw FROM days.m", "40")
 
-	dir := filepath.Join(t.TempDir(), "backup")
-	vtest.Must(t, backupTool(p.Cluster).Save(t.Context(), []string{"history"}, dir))
-	p.Exec("DROP STREAM daily")
-	vtest.Must(t, backupTool(p.Cluster).Restore(t.Context(), dir, backups.Selection{Merge: true}))
-	p.Write("plant", fmt.Sprint("m kw=4 ", p.atMinute(240)))
-	p.AwaitCells("SELECT kw FROM days.m", "31")
+		dir := filepath.Join(t.TempDir(), "backup")
+		vtest.Must(t, backupTool(p.Cluster).Save(t.Context(), []string{"history"}, dir))
+		p.Exec("DROP STREAM daily")
+		vtest.Must(t, backupTool(p.Cluster).Restore(t.Context(), dir, backups.Selection{Merge: true}))
+		p.Write("plant", fmt.Sprint("m kw=4 ", p.atMinute(240)))
+		p.AwaitCells("SELECT kw FROM days.m", "31")
 
-	p.Exec("DROP STREAM daily", dailyStream("AVG(*)"))
-	p.AwaitCells("SELECT kw FROM days.m", "2")
+		p.Exec("DROP STREAM daily", dailyStream("AVG(*)"))
+		p.AwaitCells("SELECT kw FROM days.m", "2")
+	})
 }
 
 func TestChainRefusesUnknownWeights(t *testing.T) {
@@ -111,16 +117,18 @@ func TestChainRefusesUnknownWeights(t *testing.T) {
 		"no stream of this cluster": {hourlyStream("AVG(*)"), "DROP STREAM hourly"},
 	} {
 		t.Run(problem, func(t *testing.T) {
-			p := startUnevenPlant(t)
-			p.Exec(statements[0])
-			p.awaitHours()
-			p.Exec(statements[1:]...)
+			bubble.Run(t, func(t *testing.T) {
+				p := startUnevenPlant(t)
+				p.Exec(statements[0])
+				p.awaitHours()
+				p.Exec(statements[1:]...)
 
-			adviceOf(t, p.Client, dailyStream("AVG(*)"), problem)
-			equal := adviceOf(t, p.Client, dailyStream("AVG(kw) kw"), `SUM\(kw\) / COUNT\(kw\)`)
-			counted := adviceOf(t, p.Client, dailyStream("AVG(kw) kw"), `SUM\(flow.*?/ SUM\(.*?\)`)
-			p.Exec(dailyStream(equal + " a, " + strings.ReplaceAll(counted, "flow", "kw") + " b"))
-			p.AwaitCells("SELECT a, ROUND(b, 2) FROM days.m", "50 1.67")
+				adviceOf(t, p.Client, dailyStream("AVG(*)"), problem)
+				equal := adviceOf(t, p.Client, dailyStream("AVG(kw) kw"), `SUM\(kw\) / COUNT\(kw\)`)
+				counted := adviceOf(t, p.Client, dailyStream("AVG(kw) kw"), `SUM\(flow.*?/ SUM\(.*?\)`)
+				p.Exec(dailyStream(equal + " a, " + strings.ReplaceAll(counted, "flow", "kw") + " b"))
+				p.AwaitCells("SELECT a, ROUND(b, 2) FROM days.m", "50 1.67")
+			})
 		})
 	}
 }
@@ -137,24 +145,26 @@ func TestSummaryInSourceStopsNoStream(t *testing.T) {
 		"of all other sources": {whole, "CREATE STREAM means INTO plant.* AS SELECT _wstart, AVG(*) FROM days.* PARTITION BY tbname INTERVAL(1h)", "partial"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := startUnevenPlant(t)
-			summary := "plant.m_1h"
-			if strings.Contains(c.second, "days.*") {
-				summary = "plant.other"
-				p.Write("days", fmt.Sprint("other kw=1 ", p.atMinute(0)))
-			} else {
-				p.Write("days", fmt.Sprint("m kw=1 ", p.atMinute(0)))
-			}
-			p.Exec(c.first, c.second)
-			p.AwaitCells("SELECT COUNT(*) > 0 FROM "+summary, "true")
+			bubble.Run(t, func(t *testing.T) {
+				p := startUnevenPlant(t)
+				summary := "plant.m_1h"
+				if strings.Contains(c.second, "days.*") {
+					summary = "plant.other"
+					p.Write("days", fmt.Sprint("other kw=1 ", p.atMinute(0)))
+				} else {
+					p.Write("days", fmt.Sprint("m kw=1 ", p.atMinute(0)))
+				}
+				p.Exec(c.first, c.second)
+				p.AwaitCells("SELECT COUNT(*) > 0 FROM "+summary, "true")
 
-			// The round that computes this hour has seen the summary.
-			p.Write("plant", fmt.Sprint("m kw=20 ", p.atMinute(180)))
-			p.AwaitCells("SELECT COUNT(*) FROM history.m WHERE _n > 0", "3")
-			programs.AwaitSeen(t, "the stream is "+c.status, func() (bool, string) {
-				rows := p.Query("SHOW STREAMS")
-				namesSummary := strings.Contains(programs.Column(t, rows, "error")[0], summary)
-				return programs.Column(t, rows, "status")[0] == c.status && namesSummary == (c.status == "partial"), fmt.Sprint(rows.Data)
+				// The round that computes this hour has seen the summary.
+				p.Write("plant", fmt.Sprint("m kw=20 ", p.atMinute(180)))
+				p.AwaitCells("SELECT COUNT(*) FROM history.m WHERE _n > 0", "3")
+				programs.AwaitSeen(t, "the stream is "+c.status, func() (bool, string) {
+					rows := p.Query("SHOW STREAMS")
+					namesSummary := strings.Contains(programs.Column(t, rows, "error")[0], summary)
+					return programs.Column(t, rows, "status")[0] == c.status && namesSummary == (c.status == "partial"), fmt.Sprint(rows.Data)
+				})
 			})
 		})
 	}

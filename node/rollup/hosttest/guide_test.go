@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
@@ -73,117 +74,124 @@ func (p heldPlant) checkReport(t *testing.T, want string) {
 }
 
 func TestChangedTagEndsSeries(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	p.pollThroughTwoGateways()
-	p.createGuideStream(t, "are polled")
-	p.checkReport(t, "290 2900") // 288 hours, and the limit after each of the two series
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		p.pollThroughTwoGateways()
+		p.createGuideStream(t, "are polled")
+		p.checkReport(t, "290 2900") // 288 hours, and the limit after each of the two series
+	})
 }
 
 func TestStreamNeedsLimit(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	const create = "CREATE STREAM s INTO history.* AS SELECT _wstart, %s FROM plant.* PARTITION BY tbname INTERVAL(1h)"
-	for _, devices := range []string{"polled", "only changes"} {
-		advice := adviceOf(t, p.Client, fmt.Sprintf(create, "HELD_AVG(*)"), devices+`.*?HELD_AVG\(.*?\)`)
-		p.Exec(fmt.Sprintf(create, advice[strings.Index(advice, "HELD_AVG"):]), "DROP STREAM s")
-	}
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		const create = "CREATE STREAM s INTO history.* AS SELECT _wstart, %s FROM plant.* PARTITION BY tbname INTERVAL(1h)"
+		for _, devices := range []string{"polled", "only changes"} {
+			advice := adviceOf(t, p.Client, fmt.Sprintf(create, "HELD_AVG(*)"), devices+`.*?HELD_AVG\(.*?\)`)
+			p.Exec(fmt.Sprintf(create, advice[strings.Index(advice, "HELD_AVG"):]), "DROP STREAM s")
+		}
+	})
 }
 
 // The source of the first gateway's hours has expired, so a new stream cannot correct all of its false hours.
 func TestChangelogRepairsFalseHours(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	p.pollThroughTwoGateways()
-	p.storeAsRelease4("hourly", "", "SELECT _wstart, held_avg(*), min(*), max(*), last(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)")
-	p.CheckCells(fmt.Sprint("SELECT SUM(kw) FROM history.pumps WHERE _rowts < ", p.at(12)), "5280")
-	p.expire(6)
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		p.pollThroughTwoGateways()
+		p.storeAsRelease4("hourly", "", "SELECT _wstart, held_avg(*), min(*), max(*), last(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)")
+		p.CheckCells(fmt.Sprint("SELECT SUM(kw) FROM history.pumps WHERE _rowts < ", p.at(12)), "5280")
+		p.expire(6)
 
-	shown := p.Column("SHOW STREAMS", "sql")[0]
-	if !strings.Contains(shown, "held_avg(*, 366d)") {
-		t.Fatalf("%s lacks the limit", shown)
-	}
-	p.Exec("DROP STREAM hourly", strings.Replace(shown, "366d", "1h", 1))
-	awaitReady(p.Cluster)
+		shown := p.Column("SHOW STREAMS", "sql")[0]
+		if !strings.Contains(shown, "held_avg(*, 366d)") {
+			t.Fatalf("%s lacks the limit", shown)
+		}
+		p.Exec("DROP STREAM hourly", strings.Replace(shown, "366d", "1h", 1))
+		awaitReady(p.Cluster)
 
-	ends := p.Query(quoted(t, olderData, "`(SELECT tbname, LAST.*?history.*?)`"))
-	remove := quoted(t, olderData, "`(DELETE FROM history.pumps WHERE tbname.*?)`")
-	for i := range ends.Data {
-		p.Exec(strings.NewReplacer("TABLE", ends.Text(i, 0), "TIME", ends.Text(i, 1)).Replace(remove))
-	}
-	p.checkReport(t, "288 2880")
+		ends := p.Query(quoted(t, olderData, "`(SELECT tbname, LAST.*?history.*?)`"))
+		remove := quoted(t, olderData, "`(DELETE FROM history.pumps WHERE tbname.*?)`")
+		for i := range ends.Data {
+			p.Exec(strings.NewReplacer("TABLE", ends.Text(i, 0), "TIME", ends.Text(i, 1)).Replace(remove))
+		}
+		p.checkReport(t, "288 2880")
+	})
 }
 
 func TestStreamOfRelease4KeepsItsMeaning(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	p.Exec("CREATE STABLE plant.m (t TIMESTAMP, v INT) TAGS (n INT)",
-		fmt.Sprintf("INSERT INTO plant.a USING plant.m TAGS (1) VALUES (%d, 8) (%d, 0) (%d, 4)", p.at(0), p.at(1), p.at(2.5)))
-	p.storeAsRelease4("s", "m",
-		fmt.Sprintf("SELECT _wstart, held_avg(v) FROM plant.m WHERE v > 0 AND t >= %d PARTITION BY tbname INTERVAL(24h)", p.at(0)))
-	p.expect("`held_avg(v)`", 0, 4, "8 8 6 4")
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		p.Exec("CREATE STABLE plant.m (t TIMESTAMP, v INT) TAGS (n INT)",
+			fmt.Sprintf("INSERT INTO plant.a USING plant.m TAGS (1) VALUES (%d, 8) (%d, 0) (%d, 4)", p.at(0), p.at(1), p.at(2.5)))
+		p.storeAsRelease4("s", "m",
+			fmt.Sprintf("SELECT _wstart, held_avg(v) FROM plant.m WHERE v > 0 AND t >= %d PARTITION BY tbname INTERVAL(24h)", p.at(0)))
+		p.expect("`held_avg(v)`", 0, 4, "8 8 6 4")
 
-	dir := filepath.Join(t.TempDir(), "backup")
-	vtest.Must(t, backupTool(p.Cluster).Save(t.Context(), []string{"plant"}, dir))
-	p.Exec("DROP STREAM s")
-	vtest.Must(t, backupTool(p.Cluster).Restore(t.Context(), dir, backups.Selection{Merge: true}))
-	p.Exec(fmt.Sprintf("INSERT INTO plant.a VALUES (%d, 2) (%d, 0)", p.at(3), p.at(3.5)))
-	p.expect("`held_avg(v)`", 0, 4, "8 8 6 2")
+		dir := filepath.Join(t.TempDir(), "backup")
+		vtest.Must(t, backupTool(p.Cluster).Save(t.Context(), []string{"plant"}, dir))
+		p.Exec("DROP STREAM s")
+		vtest.Must(t, backupTool(p.Cluster).Restore(t.Context(), dir, backups.Selection{Merge: true}))
+		p.Exec(fmt.Sprintf("INSERT INTO plant.a VALUES (%d, 2) (%d, 0)", p.at(3), p.at(3.5)))
+		p.expect("`held_avg(v)`", 0, 4, "8 8 6 2")
+	})
 }
 
 // A drive draws 40 kW for six hours and 20 kW for six, and otherwise 1 kW on standby. One reading is bad.
 func TestAdviceForConditionOnValue(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	for day, kw := range map[float64]int{0: 40, 0.25: 1, 0.5: 20, 0.75: 1} {
-		p.write(day, fmt.Sprintf(`m kw=%d,quality="good"`, kw))
-	}
-	day := fmt.Sprintf(" _ts >= %d AND _ts < %d PARTITION BY tbname", p.at(0), p.at(1))
-	wrong := "SELECT HELD_AVG(kw, 30d) FROM plant.m WHERE kw > 5 AND" + day
-	p.CheckCells("SELECT "+adviceOf(t, p.Client, wrong, `HELD_AVG\(IF.*?/ HELD_AVG\(.*?\)`)+" FROM plant.m WHERE"+day, "30")
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		for day, kw := range map[float64]int{0: 40, 0.25: 1, 0.5: 20, 0.75: 1} {
+			p.write(day, fmt.Sprintf(`m kw=%d,quality="good"`, kw))
+		}
+		day := fmt.Sprintf(" _ts >= %d AND _ts < %d PARTITION BY tbname", p.at(0), p.at(1))
+		wrong := "SELECT HELD_AVG(kw, 30d) FROM plant.m WHERE kw > 5 AND" + day
+		p.CheckCells("SELECT "+adviceOf(t, p.Client, wrong, `HELD_AVG\(IF.*?/ HELD_AVG\(.*?\)`)+" FROM plant.m WHERE"+day, "30")
 
-	p.write(0.125, `m kw=9999,quality="bad"`)
-	skip := adviceOf(t, p.Client, wrong, "WHERE IF.*NOT NULL")
-	p.CheckCells("SELECT HELD_AVG(kw, 30d) FROM plant.m "+skip+" AND"+day, "15.5")
-	p.createStream("HELD_AVG(*, 1d)", skip)
-	p.expect("kw", 0, 1, "15.5")
+		p.write(0.125, `m kw=9999,quality="bad"`)
+		skip := adviceOf(t, p.Client, wrong, "WHERE IF.*NOT NULL")
+		p.CheckCells("SELECT HELD_AVG(kw, 30d) FROM plant.m "+skip+" AND"+day, "15.5")
+		p.createStream("HELD_AVG(*, 1d)", skip)
+		p.expect("kw", 0, 1, "15.5")
 
-	// The planner never sees the query of a stream whose source is still empty.
-	p.Exec("CREATE DATABASE empty VGROUPS 1")
-	const create = "CREATE STREAM x INTO other.* AS SELECT _wstart, HELD_AVG(*, 1h) FROM empty.* WHERE kw > 5 PARTITION BY tbname INTERVAL(1h)"
-	adviceOf(t, p.Client, create, "condition on the column kw")
+		// The planner never sees the query of a stream whose source is still empty.
+		p.Exec("CREATE DATABASE empty VGROUPS 1")
+		const create = "CREATE STREAM x INTO other.* AS SELECT _wstart, HELD_AVG(*, 1h) FROM empty.* WHERE kw > 5 PARTITION BY tbname INTERVAL(1h)"
+		adviceOf(t, p.Client, create, "condition on the column kw")
+	})
 }
 
 // An oven is set to 220 in the evening, and to 20 on the next day at 18:00.
 func TestPeakIsNotBelowMean(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	p.write(0.875, "oven setpoint=220")
-	p.write(1.75, "oven setpoint=20")
-	p.createGuideStream(t, "send only changes")
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		p.write(0.875, "oven setpoint=220")
+		p.write(1.75, "oven setpoint=20")
+		p.createGuideStream(t, "send only changes")
 
-	peak := "setpoint" + quoted(t, guide, "read `flow(\\w+)` for peaks")
-	day := fmt.Sprintf(" FROM history.oven WHERE _rowts >= %d AND _rowts < %d", p.at(1), p.at(2))
-	p.CheckCells("SELECT AVG(setpoint), MAX("+peak+")"+day, "170 220")
+		peak := "setpoint" + quoted(t, guide, "read `flow(\\w+)` for peaks")
+		day := fmt.Sprintf(" FROM history.oven WHERE _rowts >= %d AND _rowts < %d", p.at(1), p.at(2))
+		p.CheckCells("SELECT AVG(setpoint), MAX("+peak+")"+day, "170 220")
 
-	// An older summary has no maximum for an hour without values.
-	p.Exec("DROP STREAM hourly")
-	child := p.Query("SELECT TAGS tbname FROM history.oven").Text(0, 0)
-	p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))
-	older := quoted(t, olderData, "`(MAX.GREATEST.*?)`")
-	p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
+		// An older summary has no maximum for an hour without values.
+		p.Exec("DROP STREAM hourly")
+		child := p.Query("SELECT TAGS tbname FROM history.oven").Text(0, 0)
+		p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))
+		older := quoted(t, olderData, "`(MAX.GREATEST.*?)`")
+		p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
+	})
 }
 
 // A meter gains 1 kWh in each five minutes, and 1,000 more just after a midnight. Each hour counts for its own day.
 func TestConsumptionFromSummaries(t *testing.T) {
-	t.Parallel()
-	p := startHeldPlant(t)
-	var lines []string
-	for n := range 2*288 + 1 {
-		lines = append(lines, fmt.Sprintf("pumps,pump=1 kwh=%d %d", n+1000*(n/289), p.start.Add(time.Duration(n)*5*time.Minute).UnixMilli()))
-	}
-	p.Write("plant", lines...)
-	p.createGuideStream(t, "are polled")
-	daily := strings.Replace(quoted(t, guide, `(SELECT _wstart.*INCREASE.*);`), "1n", "24h", 1)
-	p.CheckCells("SELECT kwh FROM ("+daily+") LIMIT 2", "288 1288")
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		var lines []string
+		for n := range 2*288 + 1 {
+			lines = append(lines, fmt.Sprintf("pumps,pump=1 kwh=%d %d", n+1000*(n/289), p.start.Add(time.Duration(n)*5*time.Minute).UnixMilli()))
+		}
+		p.Write("plant", lines...)
+		p.createGuideStream(t, "are polled")
+		daily := strings.Replace(quoted(t, guide, `(SELECT _wstart.*INCREASE.*);`), "1n", "24h", 1)
+		p.CheckCells("SELECT kwh FROM ("+daily+") LIMIT 2", "288 1288")
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/backups"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -22,7 +23,6 @@ type summarizedDay struct {
 	c      *testhost.Cluster
 	start  time.Time
 	backup string
-	suffix string // of the names d, h and s, so that tests can share a host
 }
 
 const (
@@ -31,20 +31,17 @@ const (
 	createDaily  = "CREATE STREAM s TIMEZONE 'UTC' INTO h.r AS SELECT _wstart, SUM(v) total FROM d.m PARTITION BY tbname INTERVAL(1d);"
 )
 
-func newSummarizedDay(t *testing.T) *summarizedDay { return summarizeDay(t, testhost.Start(t), "") }
+func newSummarizedDay(t *testing.T) *summarizedDay { return summarizeDay(t, testhost.Start(t)) }
 
-func summarizeDay(t *testing.T, host *testhost.Cluster, suffix string) *summarizedDay {
-	c := &testhost.Cluster{Cluster: &programs.Cluster{T: t, Hosts: host.Hosts, Client: programs.Dial(t, host.Hosts...)}}
-	d := &summarizedDay{t: t, c: c, start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour), backup: filepath.Join(t.TempDir(), "backup"), suffix: suffix}
+func summarizeDay(t *testing.T, c *testhost.Cluster) *summarizedDay {
+	d := &summarizedDay{t: t, c: c, start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour), backup: filepath.Join(t.TempDir(), "backup")}
 	d.run(createBoth + "put 0 1; put 12 2; put 23 4;" + createDaily + "wait")
 	return d
 }
 
-var sharedNames = regexp.MustCompile(`\b[dhs]\b`)
-
-// expand adds the suffix to the names in text, and replaces DAY with the start of the day.
+// expand replaces DAY in text with the start of the day.
 func (d *summarizedDay) expand(text string) string {
-	return strings.ReplaceAll(sharedNames.ReplaceAllString(text, "${0}"+d.suffix), "DAY", fmt.Sprint(d.start.UnixMilli()))
+	return strings.ReplaceAll(text, "DAY", fmt.Sprint(d.start.UnixMilli()))
 }
 
 // run runs steps that are separated by semicolons.
@@ -60,7 +57,7 @@ func (d *summarizedDay) run(steps string) {
 		case "wait":
 			programs.AwaitSeen(d.t, "the stream is ready", func() (bool, string) {
 				rows := d.c.Query("SHOW STREAMS")
-				own := slices.Index(programs.Column(d.t, rows, "stream_name"), "s"+d.suffix)
+				own := slices.Index(programs.Column(d.t, rows, "stream_name"), "s")
 				return own >= 0 && programs.Column(d.t, rows, "status")[own] == "ready", fmt.Sprint(rows.Data)
 			})
 		case "backup": // of these databases
@@ -110,8 +107,7 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 	)
 	means := drop + "DROP STABLE h.r;" + newSource + "put 0 1; put 50 51;" + changed("SUM(v)", "ROUND(TWA(v))") + "put 72 8; wait;"
 	filtered := drop + changed("d.m", "d.m WHERE v < 50") + "wait;"
-	withGrace, withoutGrace := testhost.Start(t), testhost.Start(t, "dropGrace 0")
-	for i, c := range []struct{ name, steps, want string }{
+	for _, c := range []struct{ name, steps, want string }{
 		{"expiry, longer KEEP", "expire;" + again, "7 8"},
 		{"late row among expired ones", "expire;" + long + "put 23 16", "7 8"},
 		{"restore after expiry", "expire;" + lose + "restore;" + again, "7 8"},
@@ -173,50 +169,51 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		{"UNDROP source, then target", "expire;" + reinstall + "UNDROP DATABASE d; wait; UNDROP DATABASE h", "6 8"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			host := withoutGrace
-			if strings.Contains(c.steps, "UNDROP") {
-				host = testhost.Start(t) // the trash holds only a few databases that are so young
-			} else if strings.Contains(c.steps, "UNDELETE") || strings.Contains(c.steps, purge) || strings.Contains(c.steps, "h KEEP") {
-				host = withGrace
-			}
-			d := summarizeDay(t, host, fmt.Sprint(i))
-			d.run(c.steps)
-			d.run("put 72 8; wait")
-			d.c.AwaitCells(d.expand("SELECT total FROM h.r"), c.want)
+			bubble.Run(t, func(t *testing.T) {
+				var config []string
+				if !regexp.MustCompile("UNDROP|UNDELETE|h KEEP|" + purge).MatchString(c.steps) {
+					config = []string{"dropGrace 0"}
+				}
+				d := summarizeDay(t, testhost.Start(t, config...))
+				d.run(c.steps)
+				d.run("put 72 8; wait")
+				d.c.AwaitCells(d.expand("SELECT total FROM h.r"), c.want)
+			})
 		})
 	}
 }
 
 // A pipe gives a DELETE a start time. That must not make it a correction at the sink, nor after a split.
 func TestDeleteForSpaceReachesSink(t *testing.T) {
-	t.Parallel()
-	sink := newSummarizedDay(t)
-	source := &summarizedDay{t: t, c: testhost.Start(t), start: sink.start}
-	source.run(createBoth + "put 1 16; CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='" + sink.c.Hosts[0].HTTP + "', 'sink.merge'='true')")
-	sink.c.AwaitCells("SELECT total FROM h.r", "23")
-	source.run("DELETE FROM d.m WHERE ts < DAY + 6h")
-	sink.c.AwaitCells("SELECT SUM(v) FROM d.m", "6")
-	sink.run("ALTER DATABASE d VGROUPS 2")
-	programs.Await(t, "a successor has kept the result", func() bool { return !programs.ColumnHasOnly(t, sink.c.Client, "SHOW STREAMS", "kept_results", "0") })
-	sink.c.CheckCells("SELECT total FROM h.r", "23")
+	bubble.Run(t, func(t *testing.T) {
+		sink := newSummarizedDay(t)
+		source := &summarizedDay{t: t, c: testhost.Start(t), start: sink.start}
+		source.run(createBoth + "put 1 16; CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='" + sink.c.Hosts[0].HTTP + "', 'sink.merge'='true')")
+		sink.c.AwaitCells("SELECT total FROM h.r", "23")
+		source.run("DELETE FROM d.m WHERE ts < DAY + 6h")
+		sink.c.AwaitCells("SELECT SUM(v) FROM d.m", "6")
+		sink.run("ALTER DATABASE d VGROUPS 2")
+		programs.Await(t, "a successor has kept the result", func() bool { return !programs.ColumnHasOnly(t, sink.c.Client, "SHOW STREAMS", "kept_results", "0") })
+		sink.c.CheckCells("SELECT total FROM h.r", "23")
+	})
 }
 
 func TestChainFollowsDelete(t *testing.T) {
-	t.Parallel()
-	d := newSummarizedDay(t)
-	const hours = "CREATE STREAM hours INTO h.hours AS SELECT _wstart, SUM(v) v FROM d.m PARTITION BY tbname INTERVAL(1h)"
-	const days = "CREATE STREAM days TIMEZONE 'UTC' INTO h.days AS SELECT _wstart, SUM(v) v FROM h.hours PARTITION BY tbname INTERVAL(1d)"
-	d.run(hours)
-	adviceOf(t, d.c.Client, strings.Replace(days, "UTC", "Asia/Kolkata", 1), "cross the bounds")
-	d.run(days)
-	d.c.AwaitCells("SELECT v FROM h.days", "7")
-	d.run("DELETE FROM d.m WHERE ts >= DAY + 11h AND ts < DAY + 13h")
-	d.c.AwaitCells("SELECT v FROM h.days", "5")
-	d.run("DELETE FROM d.m WHERE ts = DAY")
-	d.c.AwaitCells("SELECT v FROM h.days", "4")
-	d.run("DROP STREAM hours")
-	adviceOf(t, d.c.Client, strings.Replace(hours, "1h", "7h", 1), "cross the bounds")
+	bubble.Run(t, func(t *testing.T) {
+		d := newSummarizedDay(t)
+		const hours = "CREATE STREAM hours INTO h.hours AS SELECT _wstart, SUM(v) v FROM d.m PARTITION BY tbname INTERVAL(1h)"
+		const days = "CREATE STREAM days TIMEZONE 'UTC' INTO h.days AS SELECT _wstart, SUM(v) v FROM h.hours PARTITION BY tbname INTERVAL(1d)"
+		d.run(hours)
+		adviceOf(t, d.c.Client, strings.Replace(days, "UTC", "Asia/Kolkata", 1), "cross the bounds")
+		d.run(days)
+		d.c.AwaitCells("SELECT v FROM h.days", "7")
+		d.run("DELETE FROM d.m WHERE ts >= DAY + 11h AND ts < DAY + 13h")
+		d.c.AwaitCells("SELECT v FROM h.days", "5")
+		d.run("DELETE FROM d.m WHERE ts = DAY")
+		d.c.AwaitCells("SELECT v FROM h.days", "4")
+		d.run("DROP STREAM hours")
+		adviceOf(t, d.c.Client, strings.Replace(hours, "1h", "7h", 1), "cross the bounds")
+	})
 }
 
 // Only values that have no summary raise the alarm, and its advice brings them back.
@@ -230,18 +227,19 @@ func TestKeepShortenedTooEarly(t *testing.T) {
 		{"further function of all fields", with("MIN(*)"), "v__min", "1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			host := testhost.Start(t)
-			d := summarizeDay(t, host, "")
-			d.run("INSERT INTO d.a VALUES (DAY, 1, 5); ALTER STABLE d.m ADD COLUMN unused INT; wait")
-			d.run("DROP STREAM s; expire;" + with("SUM(unused) nothing") + "wait")
-			d.run("DROP STREAM s;" + c.steps)
-			reason := awaitStreamError(t, d.c.Client, "a shorter KEEP hid rows")
-			if found := host.Services(0).Rollups.Findings(); len(found) != 1 || found[0].Code != alarm.RollupFailing {
-				t.Errorf("got the findings %v, want ROLLUP_FAILING", found)
-			}
-			d.run(regexp.MustCompile("ALTER DATABASE [^,]*").FindString(reason) + "; wait")
-			d.c.CheckCells("SELECT "+c.column+" FROM h.r", c.want)
+			bubble.Run(t, func(t *testing.T) {
+				host := testhost.Start(t)
+				d := summarizeDay(t, host)
+				d.run("INSERT INTO d.a VALUES (DAY, 1, 5); ALTER STABLE d.m ADD COLUMN unused INT; wait")
+				d.run("DROP STREAM s; expire;" + with("SUM(unused) nothing") + "wait")
+				d.run("DROP STREAM s;" + c.steps)
+				reason := awaitStreamError(t, d.c.Client, "a shorter KEEP hid rows")
+				if found := host.Services(0).Rollups.Findings(); len(found) != 1 || found[0].Code != alarm.RollupFailing {
+					t.Errorf("got the findings %v, want ROLLUP_FAILING", found)
+				}
+				d.run(regexp.MustCompile("ALTER DATABASE [^,]*").FindString(reason) + "; wait")
+				d.c.CheckCells("SELECT "+c.column+" FROM h.r", c.want)
+			})
 		})
 	}
 }
@@ -252,20 +250,21 @@ func TestKeepShortenedTwice(t *testing.T) {
 	t.Parallel()
 	for name, isSummarized := range map[string]bool{"same target": true, "new target": false} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			d := &summarizedDay{t: t, c: testhost.Start(t), start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour)}
-			d.run(createBoth + "put 12 2;" + createDaily + "wait; expire; DROP STREAM s")
-			if !isSummarized {
-				d.run("DROP STABLE h.r")
-			}
-			d.run(createDaily + "wait; ALTER DATABASE d KEEP 4d; put 72 8")
+			bubble.Run(t, func(t *testing.T) {
+				d := &summarizedDay{t: t, c: testhost.Start(t), start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour)}
+				d.run(createBoth + "put 12 2;" + createDaily + "wait; expire; DROP STREAM s")
+				if !isSummarized {
+					d.run("DROP STABLE h.r")
+				}
+				d.run(createDaily + "wait; ALTER DATABASE d KEEP 4d; put 72 8")
 
-			if !isSummarized {
-				awaitStreamError(t, d.c.Client, "a shorter KEEP hid rows")
-				return
-			}
-			d.c.AwaitCells("SELECT SUM(total) FROM h.r", "10")
-			d.run("put 73 16; wait") // the round after the one that has looked for hidden rows
+				if !isSummarized {
+					awaitStreamError(t, d.c.Client, "a shorter KEEP hid rows")
+					return
+				}
+				d.c.AwaitCells("SELECT SUM(total) FROM h.r", "10")
+				d.run("put 73 16; wait") // the round after the one that has looked for hidden rows
+			})
 		})
 	}
 }
@@ -285,58 +284,63 @@ func TestRemovalOfUnsummarizedRows(t *testing.T) {
 		"DELETE, open window": "put 1 8; wait; INSERT INTO d.a (ts, v) VALUES (NOW, 0); DELETE FROM d.a WHERE ts < NOW + 1m",
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			d := newSummarizedDay(t)
-			d.run(steps)
-			reason := awaitStreamError(t, d.c.Client, "before the stream had summarized")
-			d.run(regexp.MustCompile("(ALTER DATABASE|UNDELETE) [^,]*").FindString(reason) + "; wait")
-			d.c.CheckCells("SELECT SUM(total) FROM h.r", "15")
+			bubble.Run(t, func(t *testing.T) {
+				d := newSummarizedDay(t)
+				d.run(steps)
+				reason := awaitStreamError(t, d.c.Client, "before the stream had summarized")
+				d.run(regexp.MustCompile("(ALTER DATABASE|UNDELETE) [^,]*").FindString(reason) + "; wait")
+				d.c.CheckCells("SELECT SUM(total) FROM h.r", "15")
+			})
 		})
 	}
 }
 
 // The creator of a database may read it, and would receive the rows of the source.
 func TestTargetCannotBeTakenOver(t *testing.T) {
-	t.Parallel()
-	d := newSummarizedDay(t)
-	d.run("CREATE USER eve PASS 'something' CREATEDB 1")
-	eve := d.c.As("eve", "something")
-	for _, drop := range []string{"DROP DATABASE h", "DROP DATABASE d"} {
-		d.run(drop)
-		adviceOf(t, eve, "CREATE DATABASE h", "a stream of another account")
-	}
+	bubble.Run(t, func(t *testing.T) {
+		d := newSummarizedDay(t)
+		d.run("CREATE USER eve PASS 'something' CREATEDB 1")
+		eve := d.c.As("eve", "something")
+		for _, drop := range []string{"DROP DATABASE h", "DROP DATABASE d"} {
+			d.run(drop)
+			adviceOf(t, eve, "CREATE DATABASE h", "a stream of another account")
+		}
+	})
 }
 
 func TestStreamOutlivesAdministrator(t *testing.T) {
-	t.Parallel()
-	d := newSummarizedDay(t)
-	d.run("DROP STREAM s; CREATE USER anna PASS 'something' SUPER 1")
-	programs.Query(t, d.c.As("anna", "something"), createDaily)
-	d.run("DROP USER anna; put 24 8")
-	d.c.AwaitCells("SELECT total FROM h.r", "7 8")
+	bubble.Run(t, func(t *testing.T) {
+		d := newSummarizedDay(t)
+		d.run("DROP STREAM s; CREATE USER anna PASS 'something' SUPER 1")
+		programs.Query(t, d.c.As("anna", "something"), createDaily)
+		d.run("DROP USER anna; put 24 8")
+		d.c.AwaitCells("SELECT total FROM h.r", "7 8")
+	})
 }
 
 func TestStreamErrorHidesTables(t *testing.T) {
-	t.Parallel()
-	d := newSummarizedDay(t)
-	d.run("DROP STREAM s; CREATE USER eve PASS 'something'; GRANT READ ON d.* TO eve; GRANT ALL ON h.* TO eve")
-	eve := d.c.As("eve", "something")
-	programs.Query(t, eve, "CREATE STREAM s INTO h.* AS SELECT _wstart, AVG(*) FROM d.* PARTITION BY tbname INTERVAL(1d)")
-	d.run("REVOKE READ ON d.* FROM eve; put 1 1")
-	awaitStreamError(t, d.c.Client, "d.m")
-	awaitStreamError(t, eve, "may no longer read d.*")
+	bubble.Run(t, func(t *testing.T) {
+		d := newSummarizedDay(t)
+		d.run("DROP STREAM s; CREATE USER eve PASS 'something'; GRANT READ ON d.* TO eve; GRANT ALL ON h.* TO eve")
+		eve := d.c.As("eve", "something")
+		programs.Query(t, eve, "CREATE STREAM s INTO h.* AS SELECT _wstart, AVG(*) FROM d.* PARTITION BY tbname INTERVAL(1d)")
+		d.run("REVOKE READ ON d.* FROM eve; put 1 1")
+		awaitStreamError(t, d.c.Client, "d.m")
+		awaitStreamError(t, eve, "may no longer read d.*")
+	})
 }
 
 // The DELETE empties the second day. The first day has only its summary, whose last value is then held.
 func TestHeldValueSurvivesDeleteOfFreedRows(t *testing.T) {
-	t.Parallel()
-	d := newSummarizedDay(t)
-	d.run("put 24 16; put 48 32; CREATE STREAM held TIMEZONE 'UTC' INTO h.held AS " +
-		"SELECT _wstart, HELD_AVG(*, 3d) FROM d.m PARTITION BY tbname INTERVAL(1d)")
-	const means = "SELECT ROUND(v) FROM h.held LIMIT 4"
-	d.c.AwaitCells(means, "2 16 32 32")
-	d.run("DELETE FROM d.m WHERE ts < DAY + 24h; DELETE FROM d.m WHERE ts >= DAY - 24h AND ts < DAY + 72h")
-	d.c.AwaitCells(means, "2 4 4 4")
-	d.run("UNDELETE FROM d.m")
-	d.c.AwaitCells(means, "2 16 32 32")
+	bubble.Run(t, func(t *testing.T) {
+		d := newSummarizedDay(t)
+		d.run("put 24 16; put 48 32; CREATE STREAM held TIMEZONE 'UTC' INTO h.held AS " +
+			"SELECT _wstart, HELD_AVG(*, 3d) FROM d.m PARTITION BY tbname INTERVAL(1d)")
+		const means = "SELECT ROUND(v) FROM h.held LIMIT 4"
+		d.c.AwaitCells(means, "2 16 32 32")
+		d.run("DELETE FROM d.m WHERE ts < DAY + 24h; DELETE FROM d.m WHERE ts >= DAY - 24h AND ts < DAY + 72h")
+		d.c.AwaitCells(means, "2 4 4 4")
+		d.run("UNDELETE FROM d.m")
+		d.c.AwaitCells(means, "2 16 32 32")
+	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -114,28 +115,29 @@ func TestHandlesSurviveChanges(t *testing.T) {
 	for _, remoteWrite := range []bool{false, true} {
 		for first := range 2 {
 			t.Run(fmt.Sprintf("remote write %t, host %d", remoteWrite, first), func(t *testing.T) {
-				t.Parallel()
-				c := &collector{Cluster: testhost.StartPair(t), remoteWrite: remoteWrite}
-				writer, other := c.Hosts[first], c.Hosts[1-first]
-				admin := programs.Dial(t, other)
-				names := strings.NewReplacer("$s", "d."+c.superTable(), "$t", "d."+c.table(0))
-				c.Exec(createDatabase)
-				for _, h := range []*programs.Process{writer, other, writer, other} {
-					c.round(h, "d")
-				}
-				for _, step := range steps {
-					if step.needsTags && remoteWrite {
-						continue
+				bubble.Run(t, func(t *testing.T) {
+					c := &collector{Cluster: testhost.StartPair(t), remoteWrite: remoteWrite}
+					writer, other := c.Hosts[first], c.Hosts[1-first]
+					admin := programs.Dial(t, other)
+					names := strings.NewReplacer("$s", "d."+c.superTable(), "$t", "d."+c.table(0))
+					c.Exec(createDatabase)
+					for _, h := range []*programs.Process{writer, other, writer, other} {
+						c.round(h, "d")
 					}
-					t.Log(step.changes)
-					for change := range strings.SplitSeq(names.Replace(step.changes), "; ") {
-						query(t, admin, change)
+					for _, step := range steps {
+						if step.needsTags && remoteWrite {
+							continue
+						}
+						t.Log(step.changes)
+						for change := range strings.SplitSeq(names.Replace(step.changes), "; ") {
+							query(t, admin, change)
+						}
+						c.round(writer, "d")
+						c.round(other, "d")
+						c.AwaitCells("SELECT "+names.Replace(step.query), step.want)
+						c.warm(writer, other)
 					}
-					c.round(writer, "d")
-					c.round(other, "d")
-					c.AwaitCells("SELECT "+names.Replace(step.query), step.want)
-					c.warm(writer, other)
-				}
+				})
 			})
 		}
 	}
@@ -151,117 +153,121 @@ func (c *collector) warm(hosts ...*programs.Process) {
 
 // The tables of both databases have the same names, and may have the same IDs and schema hashes.
 func TestHandlesKeepDatabasesApart(t *testing.T) {
-	t.Parallel()
-	c := &collector{Cluster: testhost.Start(t)}
-	c.Exec("CREATE DATABASE d VGROUPS 1", "CREATE DATABASE e VGROUPS 1")
-	for _, database := range strings.Fields("d d e e d e d") {
-		c.round(c.Hosts[0], database)
-	}
-	c.CheckCells("SELECT COUNT(*) FROM d.m", "32")
-	c.CheckCells("SELECT COUNT(*) FROM e.m", "24")
+	bubble.Run(t, func(t *testing.T) {
+		c := &collector{Cluster: testhost.Start(t)}
+		c.Exec("CREATE DATABASE d VGROUPS 1", "CREATE DATABASE e VGROUPS 1")
+		for _, database := range strings.Fields("d d e e d e d") {
+			c.round(c.Hosts[0], database)
+		}
+		c.CheckCells("SELECT COUNT(*) FROM d.m", "32")
+		c.CheckCells("SELECT COUNT(*) FROM e.m", "24")
+	})
 }
 
 func TestHandlesFollowVgroups(t *testing.T) {
-	t.Parallel()
-	c := &collector{Cluster: testhost.StartPair(t)}
-	c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	rounds := func(database string) {
-		for _, h := range slices.Repeat(c.Hosts, 2) {
-			c.round(h, database)
+	bubble.Run(t, func(t *testing.T) {
+		c := &collector{Cluster: testhost.StartPair(t)}
+		c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 2")
+		rounds := func(database string) {
+			for _, h := range slices.Repeat(c.Hosts, 2) {
+				c.round(h, database)
+			}
 		}
-	}
-	const where = "SELECT DISTINCT dnode_id FROM information_schema.ins_vnodes WHERE "
-	rounds("d")
-	for drained := 1; drained <= 2; drained++ {
-		programs.AwaitInSync(t, c.Client)
-		c.Exec(fmt.Sprintf("ALTER DNODE %d DRAIN", drained))
-		c.AwaitCells(where+"db_name = 'd' AND status = 'leader'", fmt.Sprint(3-drained))
-		c.round(c.Hosts[2-drained], "d")
-		c.Exec(fmt.Sprintf("ALTER DNODE %d UNDRAIN", drained))
+		const where = "SELECT DISTINCT dnode_id FROM information_schema.ins_vnodes WHERE "
 		rounds("d")
-	}
-	c.CheckCells("SELECT COUNT(*) FROM d.m", fmt.Sprint(14*collectorSeries))
+		for drained := 1; drained <= 2; drained++ {
+			programs.AwaitInSync(t, c.Client)
+			c.Exec(fmt.Sprintf("ALTER DNODE %d DRAIN", drained))
+			c.AwaitCells(where+"db_name = 'd' AND status = 'leader'", fmt.Sprint(3-drained))
+			c.round(c.Hosts[2-drained], "d")
+			c.Exec(fmt.Sprintf("ALTER DNODE %d UNDRAIN", drained))
+			rounds("d")
+		}
+		c.CheckCells("SELECT COUNT(*) FROM d.m", fmt.Sprint(14*collectorSeries))
 
-	c.Exec("CREATE DATABASE e REPLICA 1 VGROUPS 1")
-	rounds("e")
-	vgroup := c.Int("SELECT vgroup_id FROM information_schema.ins_vnodes WHERE db_name = 'e'")
-	for range 2 { // a host loses its replica, and then gets a new one
-		to := 3 - c.Int(where+"db_name = 'e'")
-		c.Exec(fmt.Sprintf("REDISTRIBUTE VGROUP %d DNODE %d", vgroup, to))
+		c.Exec("CREATE DATABASE e REPLICA 1 VGROUPS 1")
 		rounds("e")
-		c.AwaitCells(where+"db_name = 'e'", fmt.Sprint(to))
-		c.AwaitCells("SHOW TRANSACTIONS", "")
-		rounds("e")
-	}
-	c.CheckCells("SELECT COUNT(*) FROM e.m", fmt.Sprint(20*collectorSeries))
+		vgroup := c.Int("SELECT vgroup_id FROM information_schema.ins_vnodes WHERE db_name = 'e'")
+		for range 2 { // a host loses its replica, and then gets a new one
+			to := 3 - c.Int(where+"db_name = 'e'")
+			c.Exec(fmt.Sprintf("REDISTRIBUTE VGROUP %d DNODE %d", vgroup, to))
+			rounds("e")
+			c.AwaitCells(where+"db_name = 'e'", fmt.Sprint(to))
+			c.AwaitCells("SHOW TRANSACTIONS", "")
+			rounds("e")
+		}
+		c.CheckCells("SELECT COUNT(*) FROM e.m", fmt.Sprint(20*collectorSeries))
+	})
 }
 
 func TestHandleGrantsNothing(t *testing.T) {
-	t.Parallel()
-	c := testhost.Start(t)
-	h := c.Hosts[0]
-	const agent = "/write?db=d&u=agent&p=something"
-	c.Exec("CREATE DATABASE d VGROUPS 2", "CREATE USER agent PASS 'something'")
-	for range 2 {
-		checkLines(t, h, "m,k=0 v=0 @\nn,k=0 v=0 @", 0)
-	}
-	c.Exec("GRANT INSERT ON d.* TO agent", "ALTER DATABASE d MAX_BACKFILL 1m")
-	checkPost(t, h, agent, "n,k=0 v=1", 204, "")
-	checkPost(t, h, agent, fmt.Sprint("m,k=0 v=9 ", linesTime.UnixNano()), 400, "MAX_BACKFILL")
-	c.Exec("REVOKE INSERT ON d.* FROM agent", "GRANT INSERT ON d.m TO agent")
-	checkPost(t, h, agent, "m,k=0 v=1\nn,k=0 v=9", 403, "dropped=1")
-	c.Exec("REVOKE INSERT ON d.m FROM agent")
-	checkPost(t, h, agent, "m,k=0 v=9", 403, "")
-	c.Exec("ALTER DATABASE d READONLY 1")
-	checkPost(t, h, "/write?db=d", "m,k=0 v=9", 503, "read-only")
-	c.CheckCells("SELECT SUM(v) FROM d.m", "1")
-	c.CheckCells("SELECT SUM(v) FROM d.n", "1")
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.Start(t)
+		h := c.Hosts[0]
+		const agent = "/write?db=d&u=agent&p=something"
+		c.Exec("CREATE DATABASE d VGROUPS 2", "CREATE USER agent PASS 'something'")
+		for range 2 {
+			checkLines(t, h, "m,k=0 v=0 @\nn,k=0 v=0 @", 0)
+		}
+		c.Exec("GRANT INSERT ON d.* TO agent", "ALTER DATABASE d MAX_BACKFILL 1m")
+		checkPost(t, h, agent, "n,k=0 v=1", 204, "")
+		checkPost(t, h, agent, fmt.Sprint("m,k=0 v=9 ", linesTime.UnixNano()), 400, "MAX_BACKFILL")
+		c.Exec("REVOKE INSERT ON d.* FROM agent", "GRANT INSERT ON d.m TO agent")
+		checkPost(t, h, agent, "m,k=0 v=1\nn,k=0 v=9", 403, "dropped=1")
+		c.Exec("REVOKE INSERT ON d.m FROM agent")
+		checkPost(t, h, agent, "m,k=0 v=9", 403, "")
+		c.Exec("ALTER DATABASE d READONLY 1")
+		checkPost(t, h, "/write?db=d", "m,k=0 v=9", 503, "read-only")
+		c.CheckCells("SELECT SUM(v) FROM d.m", "1")
+		c.CheckCells("SELECT SUM(v) FROM d.n", "1")
+	})
 }
 
 // A table may change after its handle was validated, and a follower may not have seen the change yet.
 func TestLeaderChecksStaleHandle(t *testing.T) {
-	t.Parallel()
-	c := testhost.StartPair(t)
-	c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1",
-		"CREATE STABLE d.m (ts TIMESTAMP, v DOUBLE) TAGS (k INT)", "CREATE STABLE d.other (ts TIMESTAMP, v DOUBLE) TAGS (k INT)")
-	for host := range c.Hosts { // one of them forwards
-		services, name := c.Services(host), fmt.Sprint("t", host)
-		c.Exec("CREATE TABLE d." + name + " USING d.m TAGS (1)")
-		db, err := services.Router.Database(t.Context(), "d")
-		if err != nil {
-			t.Fatal(err)
-		}
-		var handle *catalog.Table
-		await(t, "the replica has the table", func() bool {
-			if v, ok := services.Router.UsableReplica(db.Groups[0]); ok {
-				handle = v.Table(name)
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.StartPair(t)
+		c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1",
+			"CREATE STABLE d.m (ts TIMESTAMP, v DOUBLE) TAGS (k INT)", "CREATE STABLE d.other (ts TIMESTAMP, v DOUBLE) TAGS (k INT)")
+		for host := range c.Hosts { // one of them forwards
+			services, name := c.Services(host), fmt.Sprint("t", host)
+			c.Exec("CREATE TABLE d." + name + " USING d.m TAGS (1)")
+			db, err := services.Router.Database(t.Context(), "d")
+			if err != nil {
+				t.Fatal(err)
 			}
-			return handle != nil
-		})
-		write := func(superTable string) error {
-			rows := sql.NewRows(handle.Schema().Live(), 1)
-			rows.Timestamps, rows.Columns[0].Floats = []int64{linesTime.UnixMilli()}, []float64{7}
-			_, err := services.Writer.WriteAll(t.Context(), access.Session{User: "root"}, "d", 100, slices.Values([]*ingest.TableRows{
-				{Table: name, SuperTable: superTable, TagsOmitted: true, Handle: handle, Rows: rows, To: 1},
-			}))
-			return err
-		}
-		checkRefused := func(when string, err error) {
-			t.Helper()
-			if err == nil || outcome.Of(err) != outcome.Refused {
-				t.Errorf("host %d, %s: got %v, want a refusal", host, when, err)
+			var handle *catalog.Table
+			await(t, "the replica has the table", func() bool {
+				if v, ok := services.Router.UsableReplica(db.Groups[0]); ok {
+					handle = v.Table(name)
+				}
+				return handle != nil
+			})
+			write := func(superTable string) error {
+				rows := sql.NewRows(handle.Schema().Live(), 1)
+				rows.Timestamps, rows.Columns[0].Floats = []int64{linesTime.UnixMilli()}, []float64{7}
+				_, err := services.Writer.WriteAll(t.Context(), access.Session{User: "root"}, "d", 100, slices.Values([]*ingest.TableRows{
+					{Table: name, SuperTable: superTable, TagsOmitted: true, Handle: handle, Rows: rows, To: 1},
+				}))
+				return err
 			}
+			checkRefused := func(when string, err error) {
+				t.Helper()
+				if err == nil || outcome.Of(err) != outcome.Refused {
+					t.Errorf("host %d, %s: got %v, want a refusal", host, when, err)
+				}
+			}
+			checkRefused("with another super table", write("other"))
+			c.Exec("DROP TABLE d." + name)
+			checkRefused("after DROP", write("m"))
+			c.Exec("CREATE TABLE d." + name + " USING d.other TAGS (2)")
+			checkRefused("after a move to another super table", write("m"))
+			c.CheckCells("SELECT v FROM d."+name, "")
+			c.Exec("DROP TABLE d."+name, "CREATE TABLE d."+name+" USING d.m TAGS (3)")
+			if err := write("m"); err != nil {
+				t.Error(err)
+			}
+			c.CheckCells("SELECT k, v FROM d."+name, "3 7")
 		}
-		checkRefused("with another super table", write("other"))
-		c.Exec("DROP TABLE d." + name)
-		checkRefused("after DROP", write("m"))
-		c.Exec("CREATE TABLE d." + name + " USING d.other TAGS (2)")
-		checkRefused("after a move to another super table", write("m"))
-		c.CheckCells("SELECT v FROM d."+name, "")
-		c.Exec("DROP TABLE d."+name, "CREATE TABLE d."+name+" USING d.m TAGS (3)")
-		if err := write("m"); err != nil {
-			t.Error(err)
-		}
-		c.CheckCells("SELECT k, v FROM d."+name, "3 7")
-	}
+	})
 }

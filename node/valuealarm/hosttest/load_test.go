@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -25,45 +26,53 @@ func startSlowSite(t *testing.T, hosts int) *site {
 }
 
 func TestNewAlarmDoesNotDelayAnother(t *testing.T) {
-	s := startSlowSite(t, 1)
-	s.Exec("CREATE ALARM empty ON plant.tanks WHEN level < 1")
-	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
+	bubble.Run(t, func(t *testing.T) {
+		s := startSlowSite(t, 1)
+		s.Exec("CREATE ALARM empty ON plant.tanks WHEN level < 1")
+		s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
+	})
 }
 
 func TestFailoverDoesNotDelayPunctualSeries(t *testing.T) {
-	s := startSlowSite(t, 2)
-	s.AwaitHealthy()
-	s.awaitReplay()
-	s.Hosts[slices.Index(s.Column("SHOW MNODES", "role"), "master")].Stop()
-	s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
+	bubble.Run(t, func(t *testing.T) {
+		s := startSlowSite(t, 2)
+		s.AwaitHealthy()
+		s.awaitReplay()
+		s.Hosts[slices.Index(s.Column("SHOW MNODES", "role"), "master")].Stop()
+		s.AwaitCells("SELECT series FROM alarm_log.history", "tank=punctual")
+	})
 }
 
 // A leader that wakes from a freeze can store an uptime of its own, within that of its successor.
 func TestFormerLeaderCausesNoOutage(t *testing.T) {
-	s := startSite(t, 1)
-	s.write("wells,well=east depth=7")
-	s.create("dead ON plant.wells WHEN SILENT FOR 1h")
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 1)
+		s.write("wells,well=east depth=7")
+		s.create("dead ON plant.wells WHEN SILENT FOR 1h")
 
-	table := s.Column("SELECT tbname FROM alarm_log.uptime LIMIT 1", "tbname")[0]
-	first := s.Column("SELECT CAST(ts AS BIGINT) AS t FROM alarm_log.uptime ORDER BY ts", "t")[0]
-	s.Exec(fmt.Sprintf("INSERT INTO alarm_log.%s (ts, ended, checked) VALUES (NOW - 5h, %s, %[2]s) (NOW - 4h, NOW - 4h, NOW - 4h)", table, first))
-	s.restart()
-	s.write(s.ago(2*time.Hour, "wells,well=west depth=7"))
-	s.AwaitCells("SELECT series FROM alarm_log.history", "well=west")
+		table := s.Column("SELECT tbname FROM alarm_log.uptime LIMIT 1", "tbname")[0]
+		first := s.Column("SELECT CAST(ts AS BIGINT) AS t FROM alarm_log.uptime ORDER BY ts", "t")[0]
+		s.Exec(fmt.Sprintf("INSERT INTO alarm_log.%s (ts, ended, checked) VALUES (NOW - 5h, %s, %[2]s) (NOW - 4h, NOW - 4h, NOW - 4h)", table, first))
+		s.restart()
+		s.write(s.ago(2*time.Hour, "wells,well=west depth=7"))
+		s.AwaitCells("SELECT series FROM alarm_log.history", "well=west")
+	})
 }
 
 func TestPastTripsDoNotDelayPresentOnes(t *testing.T) {
-	s := startSite(t, 1)
-	s.write(s.ago(time.Hour, "cold,room=3 temp=4"))
-	s.create("too_warm ON plant.cold WHEN temp > 8")
-	for part := range 7 {
-		s.write(s.trip("3", time.Duration(30-part)*time.Minute)...)
-		s.awaitReplay()
-	}
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 1)
+		s.write(s.ago(time.Hour, "cold,room=3 temp=4"))
+		s.create("too_warm ON plant.cold WHEN temp > 8")
+		for part := range 7 {
+			s.write(s.trip("3", time.Duration(30-part)*time.Minute)...)
+			s.awaitReplay()
+		}
 
-	s.write("cold,room=3 temp=13")
-	s.AwaitCells("SELECT urgent FROM alarm_log.outbox WHERE state = 'raised'", "true")
-	s.CheckCells("SELECT COUNT(*) FROM alarm_log.outbox WHERE state = 'past' AND urgent", "6")
+		s.write("cold,room=3 temp=13")
+		s.AwaitCells("SELECT urgent FROM alarm_log.outbox WHERE state = 'raised'", "true")
+		s.CheckCells("SELECT COUNT(*) FROM alarm_log.outbox WHERE state = 'past' AND urgent", "6")
+	})
 }
 
 // flap returns the rows of a number of trips of room 3, which begin ten hours ago.
@@ -76,44 +85,48 @@ func (s *site) flap(trips int) (lines []string) {
 }
 
 func TestFlappingBacklogIsReplayedInParts(t *testing.T) {
-	s := startSite(t, 1)
-	s.write(s.ago(20*time.Hour, "cold,room=3 temp=4"), s.ago(20*time.Hour, "cold,room=4 temp=4"))
-	s.create("too_warm ON plant.cold WHEN temp > 8 FOR 1s")
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 1)
+		s.write(s.ago(20*time.Hour, "cold,room=3 temp=4"), s.ago(20*time.Hour, "cold,room=4 temp=4"))
+		s.create("too_warm ON plant.cold WHEN temp > 8 FOR 1s")
 
-	s.write(slices.Concat(s.flap(6000), s.trip("4", 19*time.Hour))...)
-	s.awaitReplay()
-	s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=3' GROUP BY state", "6000 6000")
-	s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=4'", "2")
-	s.CheckCells("SELECT SUM(trips), MAX(trips) < 3000, COUNT(*) = COUNT(trips) FROM alarm_log.outbox", "6001 true true")
+		s.write(slices.Concat(s.flap(6000), s.trip("4", 19*time.Hour))...)
+		s.awaitReplay()
+		s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=3' GROUP BY state", "6000 6000")
+		s.CheckCells("SELECT COUNT(*) FROM alarm_log.history WHERE series = 'room=4'", "2")
+		s.CheckCells("SELECT SUM(trips), MAX(trips) < 3000, COUNT(*) = COUNT(trips) FROM alarm_log.outbox", "6001 true true")
+	})
 }
 
 func TestFailingReplayHoldsUpNoOther(t *testing.T) {
-	s := startSite(t, 1, "statementMemory 64MiB")
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 1, "statementMemory 64MiB")
 
-	// A pass counts the rooms without humidity after its replays, and needs memory for that.
-	rooms := []string{s.ago(21*time.Hour, "cold,room=3 humidity=50"), s.ago(21*time.Hour, "cold,room=4 humidity=50")}
-	for room := range 1000 {
-		rooms = append(rooms, s.ago(20*time.Hour, fmt.Sprintf("cold,room=%d temp=4", room)))
-	}
-	s.write(rooms...)
-	s.create("too_warm ON plant.cold WHEN temp > 8 AND humidity > 0")
-
-	// The replay of room 3 must hold its history, which is too large.
-	s.write(s.flap(1)...)
-	s.awaitReplay()
-	history := s.Column("SELECT tbname FROM alarm_log.history LIMIT 1", "tbname")[0]
-	for part := range 8 {
-		var rows strings.Builder
-		for i := range 10_000 {
-			fmt.Fprintf(&rows, "(%d, 'cleared')", s.began.Add(-9*time.Hour).UnixNano()+int64(part*10_000+i))
+		// A pass counts the rooms without humidity after its replays, and needs memory for that.
+		rooms := []string{s.ago(21*time.Hour, "cold,room=3 humidity=50"), s.ago(21*time.Hour, "cold,room=4 humidity=50")}
+		for room := range 1000 {
+			rooms = append(rooms, s.ago(20*time.Hour, fmt.Sprintf("cold,room=%d temp=4", room)))
 		}
-		s.Exec(fmt.Sprintf("INSERT INTO alarm_log.%s (ts, state) VALUES %s", history, &rows))
-	}
+		s.write(rooms...)
+		s.create("too_warm ON plant.cold WHEN temp > 8 AND humidity > 0")
 
-	s.write(slices.Concat(s.trip("3", 11*time.Hour), s.trip("4", 19*time.Hour))...)
-	s.AwaitCells("SELECT state FROM alarm_log.history WHERE series = 'room=4'", "raised cleared")
-	programs.AwaitSeen(t, "the error names the series, and gives no advice for queries", func() (bool, string) {
-		reason := s.Column("SHOW ALARM RULES", "error")[0]
-		return strings.Contains(reason, "room=3") && !strings.Contains(reason, "LIMIT"), reason
+		// The replay of room 3 must hold its history, which is too large.
+		s.write(s.flap(1)...)
+		s.awaitReplay()
+		history := s.Column("SELECT tbname FROM alarm_log.history LIMIT 1", "tbname")[0]
+		for part := range 8 {
+			var rows strings.Builder
+			for i := range 10_000 {
+				fmt.Fprintf(&rows, "(%d, 'cleared')", s.began.Add(-9*time.Hour).UnixNano()+int64(part*10_000+i))
+			}
+			s.Exec(fmt.Sprintf("INSERT INTO alarm_log.%s (ts, state) VALUES %s", history, &rows))
+		}
+
+		s.write(slices.Concat(s.trip("3", 11*time.Hour), s.trip("4", 19*time.Hour))...)
+		s.AwaitCells("SELECT state FROM alarm_log.history WHERE series = 'room=4'", "raised cleared")
+		programs.AwaitSeen(t, "the error names the series, and gives no advice for queries", func() (bool, string) {
+			reason := s.Column("SHOW ALARM RULES", "error")[0]
+			return strings.Contains(reason, "room=3") && !strings.Contains(reason, "LIMIT"), reason
+		})
 	})
 }

@@ -2,11 +2,8 @@ package hosttest
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,21 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
-
-// TestMain runs many tests at once, whatever the command line says, because they mostly wait for passes. With all at once,
-// the hosts would not start in time on a busy machine.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if err := flag.Set("test.parallel", "16"); err != nil {
-		panic(err)
-	}
-	os.Exit(m.Run())
-}
 
 // A site has the database plant, and a webhook that keeps the alerts on values, without the warnings.
 type site struct {
@@ -43,11 +31,10 @@ type site struct {
 }
 
 func startSite(t *testing.T, hosts int, config ...string) *site {
-	t.Parallel()
 	s := &site{Cluster: testhost.New(t, hosts, config...).Start(), began: time.Now()}
 	s.Exec(fmt.Sprint("CREATE DATABASE plant VGROUPS 2 REPLICA ", hosts))
 
-	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	hook := bubble.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var alert struct{ Text, Code string }
 		if json.NewDecoder(r.Body).Decode(&alert) == nil && alert.Code != string(alarm.ValueAlarmFailing) {
 			s.mu.Lock()
@@ -59,7 +46,6 @@ func startSite(t *testing.T, hosts int, config ...string) *site {
 			s.alerts = append(s.alerts, alert.Text)
 		}
 	}))
-	t.Cleanup(hook.Close)
 	targets := notify.EncodeTargets([]notify.Target{{URL: hook.URL, Only: notify.ValueAlerts}})
 	vtest.Must(t, testhost.DialSocket(t, s.Hosts[0]).SetSetting(t.Context(), conf.AlertTargets, targets))
 	return s
@@ -94,7 +80,7 @@ func (s *site) awaitReplay() {
 	tables := s.Column("SHOW ALARM RULES", "table_name")
 	slices.Sort(tables)
 
-	// A table has several uptimes if a busy machine has interrupted its watcher.
+	// A table has several uptimes if its watcher was interrupted.
 	checked := fmt.Sprintf("SELECT COUNT(*) FROM (SELECT DISTINCT source FROM alarm_log.uptime WHERE checked > %d)", time.Now().UnixNano())
 	s.AwaitCells(checked, fmt.Sprint(len(slices.Compact(tables))))
 }
@@ -108,6 +94,26 @@ func (s *site) restart() {
 		h.Start()
 	}
 	programs.AwaitServing(s.T, s.Hosts[0])
+}
+
+// matchingAlerts returns the number of alerts that have all the words, and the text of all alerts.
+func (s *site) matchingAlerts(words ...string) (n int, all string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, alert := range s.alerts {
+		if !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(alert, w) }) {
+			n++
+		}
+	}
+	return n, strings.Join(s.alerts, "---\n")
+}
+
+func (s *site) awaitAlert(words ...string) {
+	s.T.Helper()
+	programs.AwaitSeen(s.T, fmt.Sprint("an alert with ", words), func() (bool, string) {
+		n, all := s.matchingAlerts(words...)
+		return n > 0, all
+	})
 }
 
 // expectSubjects checks the subjects of the alerts since its last call, and returns their texts.

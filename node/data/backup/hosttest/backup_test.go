@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
@@ -30,31 +31,32 @@ import (
 // A backup client that stops reading must not block a replica from closing, for example
 // for a DROP DATABASE.
 func TestStalledBackupDoesNotBlockClose(t *testing.T) {
-	t.Parallel()
-	s, e := newService(t, 1)
-	from, to := io.Pipe()
-	ended := make(chan error, 1)
-	go func() {
-		ended <- e.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
-	}()
-	if _, err := from.Read(make([]byte, 1)); err != nil {
-		t.Fatal(err)
-	}
-	closed := make(chan struct{})
-	go func() {
-		defer close(closed)
-		s.Hosts[0].Stop()
-	}()
-	select {
-	case <-closed:
-	case <-time.After(wait.Limit):
-		t.Error("Close is blocked by a client that does not read")
-		_ = from.Close() // otherwise the test's cleanup would block too
-		<-closed
-	}
-	if err := <-ended; err == nil {
-		t.Error("Backup succeeded although its output was not read")
-	}
+	bubble.Run(t, func(t *testing.T) {
+		s, e := newService(t, 1)
+		from, to := io.Pipe()
+		ended := make(chan error, 1)
+		go func() {
+			ended <- e.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
+		}()
+		if _, err := from.Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+		closed := make(chan struct{})
+		go func() {
+			defer close(closed)
+			s.Hosts[0].Stop()
+		}()
+		select {
+		case <-closed:
+		case <-time.After(wait.Limit):
+			t.Error("Close is blocked by a client that does not read")
+			_ = from.Close() // otherwise the test's cleanup would block too
+			<-closed
+		}
+		if err := <-ended; err == nil {
+			t.Error("Backup succeeded although its output was not read")
+		}
+	})
 }
 
 // ALTER DATABASE and pipes can lower REPLICA below QUORUM, which CREATE DATABASE refuses.
@@ -95,19 +97,20 @@ func newService(t testing.TB, rows int) (*leaderHost, *backup.Service) {
 }
 
 func TestBackupHasBlocks(t *testing.T) {
-	t.Parallel()
-	_, s := newService(t, 1000)
-	var out bytes.Buffer
-	err := s.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {})
-	hasBlocks := false
-	for r := format.NewReader(&out); err == nil; {
-		var f format.Frame
-		f, err = r.Next()
-		hasBlocks = hasBlocks || f.Kind == format.KindBlocks
-	}
-	if !errors.Is(err, io.EOF) || !hasBlocks {
-		t.Errorf("has blocks: %t; %v", hasBlocks, err)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		_, s := newService(t, 1000)
+		var out bytes.Buffer
+		err := s.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {})
+		hasBlocks := false
+		for r := format.NewReader(&out); err == nil; {
+			var f format.Frame
+			f, err = r.Next()
+			hasBlocks = hasBlocks || f.Kind == format.KindBlocks
+		}
+		if !errors.Is(err, io.EOF) || !hasBlocks {
+			t.Errorf("has blocks: %t; %v", hasBlocks, err)
+		}
+	})
 }
 
 // backedUpVersions backs up vgroup 2, and returns a line for each row with its version. It passes the
@@ -165,55 +168,57 @@ func wantStoredVersions(t *testing.T, h *leaderHost) {
 }
 
 func TestBackupSavesRowVersions(t *testing.T) {
-	t.Parallel()
-	h, _ := newService(t, 1)
-	v, c := h.vnodes[2], vtest.IntColumn("v")
-	insert := func(table string, first, rows int) {
-		const step = 10_000 // a day has a whole block, and parts of others
-		values := vtest.Repeated(c, sql.Value{Int: 1}, rows, int64(first-20_000)*step, step)
-		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Rows: values}}})
-	}
-	for table, rowsPerWrite := range map[string]int{"few": 10_000, "many": 250} {
-		vtest.Write(t, v, op.CreateTable{Name: table, Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, c}})
-		for first := 0; first < 20_000; first += rowsPerWrite {
-			insert(table, first, rowsPerWrite)
+	bubble.Run(t, func(t *testing.T) {
+		h, _ := newService(t, 1)
+		v, c := h.vnodes[2], vtest.IntColumn("v")
+		insert := func(table string, first, rows int) {
+			const step = 10_000 // a day has a whole block, and parts of others
+			values := vtest.Repeated(c, sql.Value{Int: 1}, rows, int64(first-20_000)*step, step)
+			vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Rows: values}}})
 		}
-	}
-	vtest.FlushAndCompact(t, v)
-	wantStoredVersions(t, h)
-	insert("many", 9000, 100) // they are merged with a stored block
-	wantStoredVersions(t, h)
+		for table, rowsPerWrite := range map[string]int{"few": 10_000, "many": 250} {
+			vtest.Write(t, v, op.CreateTable{Name: table, Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, c}})
+			for first := 0; first < 20_000; first += rowsPerWrite {
+				insert(table, first, rowsPerWrite)
+			}
+		}
+		vtest.FlushAndCompact(t, v)
+		wantStoredVersions(t, h)
+		insert("many", 9000, 100) // they are merged with a stored block
+		wantStoredVersions(t, h)
+	})
 }
 
 // A Writer does not divide the rows that it gets, so each batch of an export must fit into a frame.
 func TestLargestRowsFitIntoFrames(t *testing.T) {
-	t.Parallel()
-	h, _ := newService(t, 1)
-	v, rng := h.vnodes[2], rand.New(rand.NewPCG(1, 2))
-	const texts, textBytes = 8, catalog.MaxRowTextBytes / 8
-	for table, numbers := range map[string]int{"narrow": 0, "wide": 20_000} {
-		columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "b", Type: sql.TypeBlob, Length: 4 << 20}}
-		for i := range texts + numbers {
-			c := sql.Column{Name: fmt.Sprintf("c%036d", i), Type: sql.TypeBigInt}
-			if i < texts {
-				c.Type, c.Length = sql.TypeVarchar, textBytes
+	bubble.Run(t, func(t *testing.T) {
+		h, _ := newService(t, 1)
+		v, rng := h.vnodes[2], rand.New(rand.NewPCG(1, 2))
+		const texts, textBytes = 8, catalog.MaxRowTextBytes / 8
+		for table, numbers := range map[string]int{"narrow": 0, "wide": 20_000} {
+			columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "b", Type: sql.TypeBlob, Length: 4 << 20}}
+			for i := range texts + numbers {
+				c := sql.Column{Name: fmt.Sprintf("c%036d", i), Type: sql.TypeBigInt}
+				if i < texts {
+					c.Type, c.Length = sql.TypeVarchar, textBytes
+				}
+				columns = append(columns, c)
 			}
-			columns = append(columns, c)
+			vtest.Write(t, v, op.CreateStable{Name: table, Columns: columns, Tags: []sql.Column{vtest.IntColumn("site")}})
+			using := &op.Using{Stable: table, Tags: vtest.Ints(1)}
+			for i := range int64(17) {
+				rows := sql.NewRows(columns[1:], 1)
+				rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+i)
+				rows.Columns[0].AppendNull() // the only value of a BLOB
+				for j := range texts {
+					rows.Columns[1+j].AppendText(strings.Repeat("x", textBytes))
+				}
+				for j := range numbers {
+					rows.Columns[1+texts+j].Ints = []int64{int64(rng.Uint64())}
+				}
+				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table + "1", Using: using, Rows: rows}}})
+			}
 		}
-		vtest.Write(t, v, op.CreateStable{Name: table, Columns: columns, Tags: []sql.Column{vtest.IntColumn("site")}})
-		using := &op.Using{Stable: table, Tags: vtest.Ints(1)}
-		for i := range int64(17) {
-			rows := sql.NewRows(columns[1:], 1)
-			rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+i)
-			rows.Columns[0].AppendNull() // the only value of a BLOB
-			for j := range texts {
-				rows.Columns[1+j].AppendText(strings.Repeat("x", textBytes))
-			}
-			for j := range numbers {
-				rows.Columns[1+texts+j].Ints = []int64{int64(rng.Uint64())}
-			}
-			vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table + "1", Using: using, Rows: rows}}})
-		}
-	}
-	wantStoredVersions(t, h)
+		wantStoredVersions(t, h)
+	})
 }

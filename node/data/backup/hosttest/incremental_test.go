@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -35,7 +36,6 @@ type agedSite struct {
 }
 
 func newAgedSite(t *testing.T, days int) *agedSite {
-	t.Parallel()
 	h, _ := newService(t, 0)
 	s := &agedSite{T: t, Vnode: h.vnodes[2], host: h}
 	count := func(_ context.Context, work, _ int) error {
@@ -90,77 +90,83 @@ func (s *agedSite) wantCurrent(part format.PartSummary) {
 }
 
 func TestBackupReadsOnlyChangedDays(t *testing.T) {
-	const days = 60
-	s := newAgedSite(t, days)
-	base := s.save(format.PartSummary{})
-	dayWork := s.work / days
-	start := func(day int64) int64 { return vtest.Now.UnixMilli() + day*dayMillis }
-	keepFrom := func(day int64) {
-		s.host.Exec(fmt.Sprintf("ALTER DATABASE d KEEP %dm", time.Since(time.UnixMilli(start(day)))/time.Minute-60))
-	}
-	for _, c := range []struct {
-		name    string
-		change  func()
-		changed int
-	}{
-		{"nothing", func() {}, 0},
-		{"a new day", func() { s.insert(0, rowsPerDay) }, 1},
-		{"scattered late rows", func() {
-			for day := -days; day < 0; day += 5 {
-				s.insert(day, 1)
-			}
-		}, 12},
-		{"DELETE of a day", func() {
-			vtest.Write(t, s, op.Delete{Table: "t", Range: block.Range{From: start(-9), To: start(-8) - 11*3600_000}})
-		}, 1},
-		{"a short-lived table", func() {
-			vtest.WriteEach(t, s, vtest.CreateSensor("typo"), vtest.InsertInto("typo", 0, 1, 1), op.Trash{Name: "typo"})
-		}, 1},
-		{"a shorter KEEP", func() { keepFrom(-50) }, 1},
-		{"a longer KEEP", func() { keepFrom(-365) }, 11},
-	} {
-		c.change()
-		base = s.save(base)
-		if limit := (c.changed + scan.RotationDays(days)) * dayWork; s.work > limit {
-			t.Errorf("%s: the backup cost %d bytes, want at most %d", c.name, s.work, limit)
+	bubble.Run(t, func(t *testing.T) {
+		const days = 60
+		s := newAgedSite(t, days)
+		base := s.save(format.PartSummary{})
+		dayWork := s.work / days
+		start := func(day int64) int64 { return vtest.Now.UnixMilli() + day*dayMillis }
+		keepFrom := func(day int64) {
+			s.host.Exec(fmt.Sprintf("ALTER DATABASE d KEEP %dm", time.Since(time.UnixMilli(start(day)))/time.Minute-60))
 		}
-		s.wantCurrent(base)
-	}
+		for _, c := range []struct {
+			name    string
+			change  func()
+			changed int
+		}{
+			{"nothing", func() {}, 0},
+			{"a new day", func() { s.insert(0, rowsPerDay) }, 1},
+			{"scattered late rows", func() {
+				for day := -days; day < 0; day += 5 {
+					s.insert(day, 1)
+				}
+			}, 12},
+			{"DELETE of a day", func() {
+				vtest.Write(t, s, op.Delete{Table: "t", Range: block.Range{From: start(-9), To: start(-8) - 11*3600_000}})
+			}, 1},
+			{"a short-lived table", func() {
+				vtest.WriteEach(t, s, vtest.CreateSensor("typo"), vtest.InsertInto("typo", 0, 1, 1), op.Trash{Name: "typo"})
+			}, 1},
+			{"a shorter KEEP", func() { keepFrom(-50) }, 1},
+			{"a longer KEEP", func() { keepFrom(-365) }, 11},
+		} {
+			c.change()
+			base = s.save(base)
+			if limit := (c.changed + scan.RotationDays(days)) * dayWork; s.work > limit {
+				t.Errorf("%s: the backup cost %d bytes, want at most %d", c.name, s.work, limit)
+			}
+			s.wantCurrent(base)
+		}
+	})
 }
 
 // A fault could make a base claim that a changed day is unchanged.
 func TestRotationCorrectsEveryDay(t *testing.T) {
-	const days = 6
-	s := newAgedSite(t, days)
-	base := s.save(format.PartSummary{})
-	for i := range base.Days {
-		base.Days[i].Digest[0]++
-	}
-	for range days {
-		base = s.save(base)
-	}
-	s.wantCurrent(base)
+	bubble.Run(t, func(t *testing.T) {
+		const days = 6
+		s := newAgedSite(t, days)
+		base := s.save(format.PartSummary{})
+		for i := range base.Days {
+			base.Days[i].Digest[0]++
+		}
+		for range days {
+			base = s.save(base)
+		}
+		s.wantCurrent(base)
+	})
 }
 
 // The rotation reads the newest day anyway, so only the older ones show that a missing day is read again.
 func TestDayThatTheClientLacksIsSent(t *testing.T) {
-	s := newAgedSite(t, 3)
-	base := s.save(format.PartSummary{})
-	for lacking, want := range base.Days {
-		known := format.Known{Digests: format.DigestSet{}, Versions: base.Shard.DayVersions, Days: base.Days}
-		for _, d := range base.Days {
-			known.Digests[d.Digest] = d != want
+	bubble.Run(t, func(t *testing.T) {
+		s := newAgedSite(t, 3)
+		base := s.save(format.PartSummary{})
+		for lacking, want := range base.Days {
+			known := format.Known{Digests: format.DigestSet{}, Versions: base.Shard.DayVersions, Days: base.Days}
+			for _, d := range base.Days {
+				known.Digests[d.Digest] = d != want
+			}
+			var out bytes.Buffer
+			vtest.Must(t, s.service.Backup(t.Context(), access.Session{User: "root"}, 2, known, &out, func() {}))
+			var sent []format.Day
+			for out.Len() > 0 {
+				part, err := format.ReadPart(&out, func(format.Frame, format.PartSummary) error { return nil })
+				vtest.Must(t, err)
+				sent = append(sent, part.Day)
+			}
+			if !slices.Equal(sent[1:], []format.Day{want}) {
+				t.Errorf("without day %d: got days %v, want %v", lacking, sent[1:], want)
+			}
 		}
-		var out bytes.Buffer
-		vtest.Must(t, s.service.Backup(t.Context(), access.Session{User: "root"}, 2, known, &out, func() {}))
-		var sent []format.Day
-		for out.Len() > 0 {
-			part, err := format.ReadPart(&out, func(format.Frame, format.PartSummary) error { return nil })
-			vtest.Must(t, err)
-			sent = append(sent, part.Day)
-		}
-		if !slices.Equal(sent[1:], []format.Day{want}) {
-			t.Errorf("without day %d: got days %v, want %v", lacking, sent[1:], want)
-		}
-	}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
@@ -39,57 +40,60 @@ func (h *leaderHost) restore(t *testing.T, user string, overwrite bool, tables .
 }
 
 func TestOnlyOverwriteReplacesCellsTagsAndTTL(t *testing.T) {
-	t.Parallel()
-	h, _ := newService(t, 0)
-	v := h.vnodes[route.ShardOf("p", []id.Group{2, 3})]
-	for _, step := range []struct {
-		overwrite bool
-		saved     format.Table
-		rows      []string
-		tagAndTTL int64
-	}{
-		{false, savedTable("p", 1, 100), []string{"p 0 100"}, 100},
-		{false, savedTable("p", 2, 200), []string{"p 0 100", "p 1 200"}, 100},
-		{true, savedTable("p", 1, 300), []string{"p 0 300", "p 1 200"}, 300},
-	} {
-		if _, err := h.restore(t, "root", step.overwrite, step.saved); err != nil {
-			t.Fatal(err)
+	bubble.Run(t, func(t *testing.T) {
+		h, _ := newService(t, 0)
+		v := h.vnodes[route.ShardOf("p", []id.Group{2, 3})]
+		for _, step := range []struct {
+			overwrite bool
+			saved     format.Table
+			rows      []string
+			tagAndTTL int64
+		}{
+			{false, savedTable("p", 1, 100), []string{"p 0 100"}, 100},
+			{false, savedTable("p", 2, 200), []string{"p 0 100", "p 1 200"}, 100},
+			{true, savedTable("p", 1, 300), []string{"p 0 300", "p 1 200"}, 300},
+		} {
+			if _, err := h.restore(t, "root", step.overwrite, step.saved); err != nil {
+				t.Fatal(err)
+			}
+			vtest.WantLines(t, vtest.ScanText(t, v, vtest.ScanRequest{Table: "p", Columns: []string{"v"}}), step.rows...)
+			if live := v.Table("p"); live.Tags()[0].Int != step.tagAndTTL || int64(live.TTL.Days) != step.tagAndTTL {
+				t.Errorf("got tags %v and TTL %v, want %d", live.Tags(), live.TTL, step.tagAndTTL)
+			}
 		}
-		vtest.WantLines(t, vtest.ScanText(t, v, vtest.ScanRequest{Table: "p", Columns: []string{"v"}}), step.rows...)
-		if live := v.Table("p"); live.Tags()[0].Int != step.tagAndTTL || int64(live.TTL.Days) != step.tagAndTTL {
-			t.Errorf("got tags %v and TTL %v, want %d", live.Tags(), live.TTL, step.tagAndTTL)
-		}
-	}
+	})
 }
 
 func TestRestoreStoresEachTableInItsVgroup(t *testing.T) {
-	t.Parallel()
-	h, _ := newService(t, 0)
-	var tables []format.Table
-	for _, name := range strings.Fields("a b c d e f g h") {
-		tables = append(tables, savedTable(name, 2, 100))
-	}
-	if report, err := h.restore(t, "root", false, tables...); err != nil || report.Rows != 16 {
-		t.Fatalf("got %+v, %v; want 16 rows", report, err)
-	}
-	for _, table := range tables {
-		owner := route.ShardOf(table.Name, []id.Group{2, 3})
-		for g, v := range h.vnodes {
-			if stored := v.Table(table.Name) != nil; stored != (g == owner) {
-				t.Errorf("table %s of vgroup %d is stored in vgroup %d: %t", table.Name, owner, g, stored)
+	bubble.Run(t, func(t *testing.T) {
+		h, _ := newService(t, 0)
+		var tables []format.Table
+		for _, name := range strings.Fields("a b c d e f g h") {
+			tables = append(tables, savedTable(name, 2, 100))
+		}
+		if report, err := h.restore(t, "root", false, tables...); err != nil || report.Rows != 16 {
+			t.Fatalf("got %+v, %v; want 16 rows", report, err)
+		}
+		for _, table := range tables {
+			owner := route.ShardOf(table.Name, []id.Group{2, 3})
+			for g, v := range h.vnodes {
+				if stored := v.Table(table.Name) != nil; stored != (g == owner) {
+					t.Errorf("table %s of vgroup %d is stored in vgroup %d: %t", table.Name, owner, g, stored)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestRestoreNeedsReplicate(t *testing.T) {
-	t.Parallel()
-	h, _ := newService(t, 0)
-	for i, grant := range []string{"READ, WRITE ON *.*", "UPLOAD ON d.*", "REPLICATE ON *.*"} {
-		user := fmt.Sprint("u", i)
-		h.Exec("CREATE USER "+user+" PASS 'something'", "GRANT "+grant+" TO "+user)
-		if _, err := h.restore(t, user, false, savedTable("p", 1, 100)); (err == nil) != strings.HasPrefix(grant, "REPLICATE") {
-			t.Errorf("with %s: got %v", grant, err)
+	bubble.Run(t, func(t *testing.T) {
+		h, _ := newService(t, 0)
+		for i, grant := range []string{"READ, WRITE ON *.*", "UPLOAD ON d.*", "REPLICATE ON *.*"} {
+			user := fmt.Sprint("u", i)
+			h.Exec("CREATE USER "+user+" PASS 'something'", "GRANT "+grant+" TO "+user)
+			if _, err := h.restore(t, user, false, savedTable("p", 1, 100)); (err == nil) != strings.HasPrefix(grant, "REPLICATE") {
+				t.Errorf("with %s: got %v", grant, err)
+			}
 		}
-	}
+	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -24,27 +25,29 @@ import (
 
 // Grants that outlived a dropped table would apply to the next table of that name.
 func TestDropRemovesGrantsFirst(t *testing.T) {
-	t.Parallel()
-	l := newGateway(t)
-	l.mustRun(t, "GRANT READ ON d.tank TO joe")
-	l.execErr = errors.New("no mnode")
-	if _, err := l.run("DROP TABLE tank"); err == nil {
-		t.Error("DROP succeeded without the mnode")
-	}
-	l.script(t, "SELECT COUNT(*) FROM tank => 2")
+	bubble.Run(t, func(t *testing.T) {
+		l := newGateway(t)
+		l.mustRun(t, "GRANT READ ON d.tank TO joe")
+		l.execErr = errors.New("no mnode")
+		if _, err := l.run("DROP TABLE tank"); err == nil {
+			t.Error("DROP succeeded without the mnode")
+		}
+		l.script(t, "SELECT COUNT(*) FROM tank => 2")
+	})
 }
 
 func TestRetriedUndropRestoresGrants(t *testing.T) {
-	t.Parallel()
-	l := newGateway(t)
-	l.mustRun(t, "GRANT READ ON d.tank TO joe; DROP TABLE tank; UNDROP TABLE tank")
-	l.wantGrants(t, "d.tank")
+	bubble.Run(t, func(t *testing.T) {
+		l := newGateway(t)
+		l.mustRun(t, "GRANT READ ON d.tank TO joe; DROP TABLE tank; UNDROP TABLE tank")
+		l.wantGrants(t, "d.tank")
+	})
 }
 
 func TestUndropAs(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		l.script(t, `
 		DELETE FROM tank WHERE ts < NOW - 1h => 1
 		CREATE TABLE empty (ts TIMESTAMP, v INT) => 0
 		DROP TABLE tank, t, empty => 0
@@ -64,6 +67,7 @@ func TestUndropAs(t *testing.T) {
 		SELECT COUNT(*) FROM empty2 => 0
 		UNDROP TABLE tank => 0
 		SELECT v, note FROM tank => 2 b`)
+	})
 }
 
 // dropLarge drops a table "large" whose rows fill three batches.
@@ -77,31 +81,33 @@ func dropLarge(t *testing.T, l *testHost) {
 
 // The wait for a leader limits each page, and not the statement.
 func TestUndropAsHasNoTimeLimit(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	dropLarge(t, l)
-	var previous time.Time
-	l.onForward = func(ctx context.Context, method string) error {
-		if method == rpc.MethodReadTrash {
-			deadline, _ := ctx.Deadline()
-			if !deadline.After(previous) {
-				t.Errorf("a page has the deadline %v, and the previous one had %v", deadline, previous)
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		dropLarge(t, l)
+		var previous time.Time
+		l.onForward = func(ctx context.Context, method string) error {
+			if method == rpc.MethodReadTrash {
+				deadline, _ := ctx.Deadline()
+				if !deadline.After(previous) {
+					t.Errorf("a page has the deadline %v, and the previous one had %v", deadline, previous)
+				}
+				previous = deadline
+				time.Sleep(time.Second)
 			}
-			previous = deadline
+			return nil
 		}
-		return nil
-	}
-	l.script(t, `
+		l.script(t, `
 		UNDROP TABLE large AS back => 8193
 		SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
+	})
 }
 
 func TestUndropAsContinuesOnlyItsOwnCopy(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	dropLarge(t, l)
-	l.atPage(3, func() error { return outcome.ErrNotRun })
-	l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		dropLarge(t, l)
+		l.atPage(3, func() error { return outcome.ErrNotRun })
+		l.script(t, `
 		UNDROP TABLE large AS back => 0x03D3 repeat the UNDROP
 		CREATE TABLE other (ts TIMESTAMP, v INT)
 		UNDROP TABLE large AS other => 0x0603
@@ -109,68 +115,72 @@ func TestUndropAsContinuesOnlyItsOwnCopy(t *testing.T) {
 		UNDROP TABLE large AS other => 0x0603
 		UNDROP TABLE large AS back => 8193
 		SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
+	})
 }
 
 func TestUndropAsNeedsReadAndWrite(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		l.script(t, `
 		GRANT READ ON d.t TO joe
 		DROP TABLE t
 		GRANT WRITE ON d.* TO joe`)
-	l.user = "joe"
-	l.script(t, "UNDROP TABLE t AS old => 0x2644 no READ")
-	l.user = "root"
-	l.script(t, "GRANT READ ON d.* TO joe")
-	l.user = "joe"
-	l.script(t, "UNDROP TABLE t AS old => 2")
-	l.wantGrants(t, "d.", "d.old")
-	l.script(t, `
+		l.user = "joe"
+		l.script(t, "UNDROP TABLE t AS old => 0x2644 no READ")
+		l.user = "root"
+		l.script(t, "GRANT READ ON d.* TO joe")
+		l.user = "joe"
+		l.script(t, "UNDROP TABLE t AS old => 2")
+		l.wantGrants(t, "d.", "d.old")
+		l.script(t, `
 		DROP STABLE st
 		UNDROP STABLE st AS again => 0x0100 tnode help repair/restore
 		UNDROP TABLE t AS again => 0x0362 UNDROP the super table first`)
+	})
 }
 
 func TestUndropRestoresGrants(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	l.script(t, "CREATE TABLE revoked USING st TAGS ('quay', 3)")
-	for _, table := range []string{"tank", "st", "t", "w", "revoked"} {
-		l.mustRun(t, "GRANT READ ON d."+table+" TO joe")
-	}
-	l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		l.script(t, "CREATE TABLE revoked USING st TAGS ('quay', 3)")
+		for _, table := range []string{"tank", "st", "t", "w", "revoked"} {
+			l.mustRun(t, "GRANT READ ON d."+table+" TO joe")
+		}
+		l.script(t, `
 		DROP TABLE tank, t
 		DROP STABLE st
 		CREATE TABLE w (ts TIMESTAMP, other INT)
 		REVOKE READ ON d.revoked FROM joe`)
-	l.wantGrants(t)
-	l.script(t, "UNDROP STABLE st")
-	l.wantGrants(t, "d.st") // t was dropped earlier, and the name w is in use
-	l.mustRun(t, "UNDROP TABLE t; DROP TABLE st; UNDROP TABLE st")
-	l.wantGrants(t, "d.st", "d.t")
-	l.mustRun(t, "DROP DATABASE d; UNDROP DATABASE d AS e; UNDROP TABLE e.tank")
-	l.wantGrants(t, "e.st", "e.t", "e.tank")
+		l.wantGrants(t)
+		l.script(t, "UNDROP STABLE st")
+		l.wantGrants(t, "d.st") // t was dropped earlier, and the name w is in use
+		l.mustRun(t, "UNDROP TABLE t; DROP TABLE st; UNDROP TABLE st")
+		l.wantGrants(t, "d.st", "d.t")
+		l.mustRun(t, "DROP DATABASE d; UNDROP DATABASE d AS e; UNDROP TABLE e.tank")
+		l.wantGrants(t, "e.st", "e.t", "e.tank")
+	})
 }
 
 func TestIDSelectsOneOfTwoDrops(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		l.script(t, `
 		DROP TABLE tank, st
 		CREATE TABLE tank (ts TIMESTAMP, v INT)
 		DROP TABLE tank
 		PURGE TABLE tank => 0x0118 2 dropped objects have that name`)
-	list := l.mustRun(t, "SHOW DROPPED TABLES")
-	if len(list) != 3 {
-		t.Fatalf("got %q, want st once and tank twice", list)
-	}
-	l.mustRun(t, "UNDROP TABLE tank ID "+strings.Fields(list[1])[2])
-	l.script(t, `
+		list := l.mustRun(t, "SHOW DROPPED TABLES")
+		if len(list) != 3 {
+			t.Fatalf("got %q, want st once and tank twice", list)
+		}
+		l.mustRun(t, "UNDROP TABLE tank ID "+strings.Fields(list[1])[2])
+		l.script(t, `
 		SELECT v FROM tank => 1, 2
 		PURGE TABLE tank
 		UNDROP TABLE tank => 0x2603
 		PURGE STABLE st
 		UNDROP STABLE st => 0x2603`)
+	})
 }
 
 // atPage calls do before the nth page of the trash is read.
@@ -187,136 +197,143 @@ func (h *testHost) atPage(n int, do func() error) {
 }
 
 func TestUndropAsStopsIfTheCopyIsDropped(t *testing.T) {
-	t.Parallel()
-	l := newGateway(t)
-	dropLarge(t, l)
-	var written bool
-	l.onForward = func(_ context.Context, method string) error {
-		written = written || method == backup.MethodRestore
-		if written && method == route.MethodSuperTable {
-			l.onForward = nil
-			l.mustRun(t, "DROP TABLE back")
+	bubble.Run(t, func(t *testing.T) {
+		l := newGateway(t)
+		dropLarge(t, l)
+		var written bool
+		l.onForward = func(_ context.Context, method string) error {
+			written = written || method == backup.MethodRestore
+			if written && method == route.MethodSuperTable {
+				l.onForward = nil
+				l.mustRun(t, "DROP TABLE back")
+			}
+			return nil
 		}
-		return nil
-	}
-	l.script(t, "UNDROP TABLE large AS back => 0x03D3 not exist")
+		l.script(t, "UNDROP TABLE large AS back => 0x03D3 not exist")
+	})
 }
 
 func TestInterruptedUndropAsWarns(t *testing.T) {
-	t.Parallel()
-	for want, interrupt := range map[string]func(*testHost){
-		"not in the trash": func(g *testHost) { g.mustRun(t, "PURGE TABLE large") },
-		"nearly full":      func(g *testHost) { g.diskFull = true },
-	} {
-		l := newHost(t)
-		dropLarge(t, l)
-		l.atPage(2, func() error {
-			interrupt(l)
-			return nil
-		})
-		_, err := l.run("UNDROP TABLE large AS back")
-		if got := fmt.Sprint(err); !strings.Contains(got, want) || !strings.Contains(got, "repeat the UNDROP") {
-			t.Errorf("got %s, want %q and a warning about the copy", got, want)
+	bubble.Run(t, func(t *testing.T) {
+		for want, interrupt := range map[string]func(*testHost){
+			"not in the trash": func(g *testHost) { g.mustRun(t, "PURGE TABLE large") },
+			"nearly full":      func(g *testHost) { g.diskFull = true },
+		} {
+			l := newHost(t)
+			dropLarge(t, l)
+			l.atPage(2, func() error {
+				interrupt(l)
+				return nil
+			})
+			_, err := l.run("UNDROP TABLE large AS back")
+			if got := fmt.Sprint(err); !strings.Contains(got, want) || !strings.Contains(got, "repeat the UNDROP") {
+				t.Errorf("got %s, want %q and a warning about the copy", got, want)
+			}
 		}
-	}
+	})
 }
 
 func TestUndropAsAtCatalogLimit(t *testing.T) {
-	t.Parallel()
-	l := newGateway(t)
-	l.onForward = func(_ context.Context, method string) error {
-		if method == backup.MethodRestore {
-			return fault.ErrCatalogFull
+	bubble.Run(t, func(t *testing.T) {
+		l := newGateway(t)
+		l.onForward = func(_ context.Context, method string) error {
+			if method == backup.MethodRestore {
+				return fault.ErrCatalogFull
+			}
+			return nil
 		}
-		return nil
-	}
-	l.script(t, `
+		l.script(t, `
 		DROP TABLE tank => 0
 		UNDROP TABLE tank AS back => 0x03B1`)
+	})
 }
 
 func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
-	t.Parallel()
-	l := newGateway(t)
-	children := func(stable string) string {
-		var text strings.Builder
-		for i := range 5 * maxDisplaced {
-			fmt.Fprintf(&text, " c%d USING %s TAGS (1)", i, stable)
+	bubble.Run(t, func(t *testing.T) {
+		l := newGateway(t)
+		children := func(stable string) string {
+			var text strings.Builder
+			for i := range 5 * maxDisplaced {
+				fmt.Fprintf(&text, " c%d USING %s TAGS (1)", i, stable)
+			}
+			return fmt.Sprintf("CREATE STABLE %s (ts TIMESTAMP, v INT) TAGS (n INT); CREATE TABLE%s", stable, text.String())
 		}
-		return fmt.Sprintf("CREATE STABLE %s (ts TIMESTAMP, v INT) TAGS (n INT); CREATE TABLE%s", stable, text.String())
-	}
-	l.mustRun(t, children("first")+"; DROP STABLE first; "+children("second"))
-	l.script(t, `
+		l.mustRun(t, children("first")+"; DROP STABLE first; "+children("second"))
+		l.script(t, `
 		UNDROP STABLE first => 0x0603
 		DROP STABLE second => 0
 		UNDROP STABLE first => 0
 		UNDROP STABLE first => 0x2603`)
+	})
 }
 
 func TestDropGraceEnds(t *testing.T) {
-	t.Parallel()
-	c := testhost.Start(t, "dropGrace 1s")
-	c.Exec("CREATE DATABASE d")
-	c.Exec("CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
-	c.Exec("CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	c.Exec("DROP TABLE d.t, d.pumps")
-	programs.Await(t, "the tables are purged", func() bool { return c.Hosts[0].CountLog("dropGrace expired") == 2 })
-	testhost.CheckRejected(t, c.Client, "UNDROP TABLE d.pumps", 0x2603, "")
-	c.Exec("DROP DATABASE d")
-	programs.Await(t, "the database is deleted from disk", func() bool {
-		left, err := os.ReadDir(filepath.Join(c.Hosts[0].Dir, "data", "vnode"))
-		return err == nil && len(left) == 0
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.Start(t, "dropGrace 1s")
+		c.Exec("CREATE DATABASE d")
+		c.Exec("CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
+		c.Exec("CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+		c.Exec("DROP TABLE d.t, d.pumps")
+		programs.Await(t, "the tables are purged", func() bool { return c.Hosts[0].CountLog("dropGrace expired") == 2 })
+		testhost.CheckRejected(t, c.Client, "UNDROP TABLE d.pumps", 0x2603, "")
+		c.Exec("DROP DATABASE d")
+		programs.Await(t, "the database is deleted from disk", func() bool {
+			left, err := os.ReadDir(filepath.Join(c.Hosts[0].Dir, "data", "vnode"))
+			return err == nil && len(left) == 0
+		})
 	})
 }
 
 // TestDropInTwoDatabases checks that an unqualified name in DROP TABLE refers to the session's
 // database, even if another name in the statement is qualified.
 func TestDropInTwoDatabases(t *testing.T) {
-	t.Parallel()
-	c := testhost.Start(t)
-	for _, db := range []string{"a", "b"} {
-		c.Exec("CREATE DATABASE " + db + " VGROUPS 1")
-		c.Exec("CREATE TABLE " + db + ".x (ts TIMESTAMP, n INT)")
-		c.Exec("CREATE TABLE " + db + ".y (ts TIMESTAMP, n INT)")
-	}
-	config := client.DefaultConfig()
-	config.Database = "b"
-	testhost.CheckRejected(t, programs.DialWith(t, config, c.Hosts...), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
-	for db, want := range map[string]string{"a": "y", "b": "x"} {
-		if got := c.Column("SHOW "+db+".TABLES", "table_name"); !slices.Equal(got, []string{want}) {
-			t.Errorf("database %s has %q left, want %s", db, got, want)
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.Start(t)
+		for _, db := range []string{"a", "b"} {
+			c.Exec("CREATE DATABASE " + db + " VGROUPS 1")
+			c.Exec("CREATE TABLE " + db + ".x (ts TIMESTAMP, n INT)")
+			c.Exec("CREATE TABLE " + db + ".y (ts TIMESTAMP, n INT)")
 		}
-	}
-	if c.Hosts[0].AwaitLog("DROP TABLE a.x") != 1 {
-		t.Error("the log lacks a statement that has dropped two of its three tables")
-	}
+		config := client.DefaultConfig()
+		config.Database = "b"
+		testhost.CheckRejected(t, programs.DialWith(t, config, c.Hosts...), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
+		for db, want := range map[string]string{"a": "y", "b": "x"} {
+			if got := c.Column("SHOW "+db+".TABLES", "table_name"); !slices.Equal(got, []string{want}) {
+				t.Errorf("database %s has %q left, want %s", db, got, want)
+			}
+		}
+		if c.Hosts[0].AwaitLog("DROP TABLE a.x") != 1 {
+			t.Error("the log lacks a statement that has dropped two of its three tables")
+		}
+	})
 }
 
 func TestDropPurgesNoOtherDatabase(t *testing.T) {
-	t.Parallel()
-	c := testhost.Start(t)
-	const shortLived = 8 // the limit of the trash
-	for i := range shortLived + 1 {
-		c.Exec(fmt.Sprintf("CREATE DATABASE line%d VGROUPS 1", i))
-		c.Exec(fmt.Sprintf("CREATE TABLE line%d.t (ts TIMESTAMP, v INT)", i))
-		c.Exec(fmt.Sprintf("INSERT INTO line%d.t VALUES (NOW, %[1]d)", i))
-	}
-	for i := range shortLived {
-		c.Exec(fmt.Sprint("DROP DATABASE line", i))
-	}
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.Start(t)
+		const shortLived = 8 // the limit of the trash
+		for i := range shortLived + 1 {
+			c.Exec(fmt.Sprintf("CREATE DATABASE line%d VGROUPS 1", i))
+			c.Exec(fmt.Sprintf("CREATE TABLE line%d.t (ts TIMESTAMP, v INT)", i))
+			c.Exec(fmt.Sprintf("INSERT INTO line%d.t VALUES (NOW, %[1]d)", i))
+		}
+		for i := range shortLived {
+			c.Exec(fmt.Sprint("DROP DATABASE line", i))
+		}
 
-	const remedy = "DROP DATABASE line8 PURGE"
-	if _, err := c.Client.Query(t.Context(), "DROP DATABASE IF EXISTS line8"); err == nil || !strings.Contains(err.Error(), remedy) {
-		t.Fatalf("got %v, want a refusal with %s", err, remedy)
-	}
-	c.CheckCells("SELECT v FROM line8.t", "8")
-	c.Exec(remedy)
-	if _, err := c.Client.Query(t.Context(), "UNDROP DATABASE line8"); err == nil {
-		t.Error("the purged database was in the trash")
-	}
+		const remedy = "DROP DATABASE line8 PURGE"
+		if _, err := c.Client.Query(t.Context(), "DROP DATABASE IF EXISTS line8"); err == nil || !strings.Contains(err.Error(), remedy) {
+			t.Fatalf("got %v, want a refusal with %s", err, remedy)
+		}
+		c.CheckCells("SELECT v FROM line8.t", "8")
+		c.Exec(remedy)
+		if _, err := c.Client.Query(t.Context(), "UNDROP DATABASE line8"); err == nil {
+			t.Error("the purged database was in the trash")
+		}
 
-	for i := range shortLived {
-		c.Exec(fmt.Sprint("UNDROP DATABASE line", i))
-		c.CheckCells(fmt.Sprintf("SELECT v FROM line%d.t", i), fmt.Sprint(i))
-	}
+		for i := range shortLived {
+			c.Exec(fmt.Sprint("UNDROP DATABASE line", i))
+			c.CheckCells(fmt.Sprintf("SELECT v FROM line%d.t", i), fmt.Sprint(i))
+		}
+	})
 }

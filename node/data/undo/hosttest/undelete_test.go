@@ -8,15 +8,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 func TestUndelete(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		l.script(t, `
 		UNDELETE FROM st => 0x2603
 		DELETE FROM st WHERE site = 'mill' AND ts < NOW - 1h => 1
 		DELETE FROM st WHERE ts > NOW - 365d => 3
@@ -32,64 +33,69 @@ func TestUndelete(t *testing.T) {
 		DELETE FROM tank => 2
 		PURGE DELETE FROM tank => 0
 		UNDELETE FROM tank => 0x2603`)
+	})
 }
 
 // A collector has recreated the dropped tables. The deleted rows are held by those in the trash.
 func TestUndeleteAfterMergingUndrop(t *testing.T) {
-	t.Parallel()
-	l := newHost(t)
-	l.script(t, "GRANT WRITE ON d.* TO joe")
-	for _, table := range []string{"t", "st"} {
-		l.mustRun(t, "DELETE FROM st; DROP TABLE "+table)
-		l.mustRun(t, "CREATE STABLE IF NOT EXISTS st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT)")
-		l.mustRun(t, "CREATE TABLE t USING st TAGS ('quay', 1); UNDROP TABLE "+table)
-		l.user = "joe"
-		l.script(t, "UNDELETE FROM st => 0x0118 no READ")
-		l.user = "root"
-		l.script(t, `
+	bubble.Run(t, func(t *testing.T) {
+		l := newHost(t)
+		l.script(t, "GRANT WRITE ON d.* TO joe")
+		for _, table := range []string{"t", "st"} {
+			l.mustRun(t, "DELETE FROM st; DROP TABLE "+table)
+			l.mustRun(t, "CREATE STABLE IF NOT EXISTS st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT)")
+			l.mustRun(t, "CREATE TABLE t USING st TAGS ('quay', 1); UNDROP TABLE "+table)
+			l.user = "joe"
+			l.script(t, "UNDELETE FROM st => 0x0118 no READ")
+			l.user = "root"
+			l.script(t, `
 		UNDELETE FROM st
 		SELECT v FROM st ORDER BY v => 3, 4, 5, 6
 		UNDELETE FROM st => 0x2603`)
-	}
+		}
+	})
 }
 
 // Two hosts may read the same time, and so may one host that restarts with a wrong clock.
 func TestDeletesAtTheSameTimeStayApart(t *testing.T) {
-	t.Parallel()
-	for table, rows := range map[string]int{"st": 4, "tank": 2} {
-		l := newHost(t)
-		now := hlc.At(time.Now())
-		for range 2 {
-			l.useGateway(query.Config{GraceClock: func() (time.Duration, hlc.Timestamp) { return 0, now }})
-			l.mustRun(t, "DELETE FROM "+table)
+	bubble.Run(t, func(t *testing.T) {
+		for table, rows := range map[string]int{"st": 4, "tank": 2} {
+			l := newHost(t)
+			now := hlc.At(time.Now())
+			for range 2 {
+				l.useGateway(query.Config{GraceClock: func() (time.Duration, hlc.Timestamp) { return 0, now }})
+				l.mustRun(t, "DELETE FROM "+table)
+			}
+			l.engine = l.services.Engine // a gateway loses the number of rows
+			l.script(t, fmt.Sprintf("UNDELETE FROM %s => 0\nUNDELETE FROM %[1]s => %d", table, rows))
 		}
-		l.engine = l.services.Engine // a gateway loses the number of rows
-		l.script(t, fmt.Sprintf("UNDELETE FROM %s => 0\nUNDELETE FROM %[1]s => %d", table, rows))
-	}
+	})
 }
 
 func TestUndeleteSurvivesLostResponses(t *testing.T) {
-	t.Parallel()
-	l := newGateway(t)
-	l.mustRun(t, "DELETE FROM tank WHERE ts < NOW - 1h; DELETE FROM tank; UNDELETE FROM tank")
-	l.script(t, "SELECT v FROM tank => 2")
+	bubble.Run(t, func(t *testing.T) {
+		l := newGateway(t)
+		l.mustRun(t, "DELETE FROM tank WHERE ts < NOW - 1h; DELETE FROM tank; UNDELETE FROM tank")
+		l.script(t, "SELECT v FROM tank => 2")
+	})
 }
 
 // A DELETE has > instead of <. Writes continue and a host stops before it is undone.
 func TestUndeleteAfterFailover(t *testing.T) {
-	t.Parallel()
-	c := testhost.StartPair(t)
-	writePumps(c, "REPLICA 2")
-	c.AwaitHealthy()
-	c.Exec("DELETE FROM d.pumps WHERE ts > 1600000000000", "INSERT INTO d.p1 VALUES (1700000000001, 77)")
-	a, b := c.Hosts[0], c.Hosts[1]
-	a.Stop()
-	c.Client = programs.Dial(t, b)
-	c.CheckCells("UNDELETE FROM d.pumps", "23")
-	c.CheckCells("SELECT COUNT(*) FROM d.p1 WHERE n = 77", "1")
-	a.Start()
-	c.AwaitHealthy()
-	programs.CheckSameDigests(t, c.Client, a, b, 24)
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.StartPair(t)
+		writePumps(c, "REPLICA 2")
+		c.AwaitHealthy()
+		c.Exec("DELETE FROM d.pumps WHERE ts > 1600000000000", "INSERT INTO d.p1 VALUES (1700000000001, 77)")
+		a, b := c.Hosts[0], c.Hosts[1]
+		a.Stop()
+		c.Client = programs.Dial(t, b)
+		c.CheckCells("UNDELETE FROM d.pumps", "23")
+		c.CheckCells("SELECT COUNT(*) FROM d.p1 WHERE n = 77", "1")
+		a.Start()
+		c.AwaitHealthy()
+		programs.CheckSameDigests(t, c.Client, a, b, 24)
+	})
 }
 
 // writePumps creates the database d with further options, and writes three rows to each of eight child tables.
@@ -101,12 +107,13 @@ func writePumps(c *testhost.Cluster, options string) {
 }
 
 func TestDeleteIsPurgedAfterGrace(t *testing.T) {
-	t.Parallel()
-	c := testhost.Start(t, "dropGrace 1s")
-	writePumps(c, "")
-	c.Exec("DELETE FROM d.pumps")
-	c.Hosts[0].AwaitLog(`object="DELETE FROM d.pumps ID`)
-	testhost.CheckRejected(t, c.Client, "UNDELETE FROM d.pumps", 0x2603, "")
+	bubble.Run(t, func(t *testing.T) {
+		c := testhost.Start(t, "dropGrace 1s")
+		writePumps(c, "")
+		c.Exec("DELETE FROM d.pumps")
+		c.Hosts[0].AwaitLog(`object="DELETE FROM d.pumps ID`)
+		testhost.CheckRejected(t, c.Client, "UNDELETE FROM d.pumps", 0x2603, "")
+	})
 }
 
 func FuzzDeletesRequest(tf *testing.F) {
