@@ -21,17 +21,17 @@ PRECOMPILE := $(GO) list $(COMPILE) -export -test -deps >/dev/null
 check check-all lint govulncheck test-release bench: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test test-long hunt e2e race stress upgrade faults failovers doctors clients life console test-release bench
+WITH_PROGRAMS := test test-long hunt e2e e2e-short test-harness race stress upgrade faults failovers doctors clients life console test-release bench
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test test-long hunt e2e race stress clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test test-long hunt e2e e2e-short test-harness race stress clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
-DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|lint-js|race|stress|check|clients|life|console|promqltest
+DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|e2e-short|test-harness|lint|lint-js|race|stress|check|clients|life|console|promqltest
 RELEASE := check-all|govulncheck|upgrade|bench|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
@@ -61,27 +61,33 @@ demo-hub: build ## three ships and a hub: one ship loses its link and catches up
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
-	$(PRECOMPILE) $(QUICK) ./test/lint
-	$(GOTEST) -short -timeout 30m -p 4 -parallel 4 -skip PowerCut $(QUICK) ./test/lint
+	$(PRECOMPILE) $(SLOWEST) $(PRODUCT) ./test/lint
+	$(GOTEST) -short -timeout 30m -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
 	$(GOTEST) ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 test-long: ## the unit tests that "make test" shortens or skips, whole: long loops and much data; no root
 	$(PRECOMPILE) $(SHORTENED)
 	$(GOTEST) -timeout 30m -p 3 -skip PowerCut $(SHORTENED)
 
-# The simulators only compute, so they do not run beside hosts.
-e2e: ## the other tests that need no root, most of them with real processes
-	$(PRECOMPILE) ./test/...
-	$(GOTEST) -timeout 30m -p 3 -parallel 8 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/test/(lint|sim)(/|$$)')
-	$(GOTEST) -timeout 30m ./test/sim/...
+E2E = ./test/e2e ./test/requirements ./test/guides ./test/stability ./test/monitoring
+
+e2e: ## tests with real processes that need no root
+	$(PRECOMPILE) $(E2E) ./test/model
+	$(GOTEST) -timeout 30m -p 3 -parallel 8 $(E2E) ./test/model
+
+e2e-short: ## the same without the random runs of test/model and the largest inputs, and with a sample of the long tables
+	$(PRECOMPILE) $(E2E)
+	$(GOTEST) -short -timeout 30m -p 3 -parallel 8 $(E2E)
+
+test-harness: ## the tests of the simulators, the checkers and the other code that only tests use
+	$(GOTEST) -timeout 30m -p 3 $(call without,./test/...,$(E2E) ./test/model ./test/lint)
 
 # Each busy loop also ends by itself once this shell is gone, even after kill -9.
-stress: ## repeat a test while two busy loops load each core: PKG= RUN= COUNT=20
-	@[ -n "$(PKG)" ] || { echo "stress: name a package, such as PKG=./node RUN=TestRestoreDnode"; exit 1; }
-	$(PRECOMPILE) $(PKG)
+stress: ## "make test" while two busy loops load each core; or repeat one test there: PKG= RUN= COUNT=20
+	$(PRECOMPILE) $(or $(PKG),./...)
 	@trap 'kill $$loops' EXIT; \
 	for i in $$(seq $$((2 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & loops="$$loops $$!"; done; \
-	$(GOTEST) -timeout 0 -failfast -count $(or $(COUNT),20) -run '$(value RUN)' $(PKG)
+	$(if $(PKG),$(GOTEST) -timeout 0 -failfast -count $(or $(COUNT),20) -run '$(value RUN)' $(PKG),$(MAKE) test GOTEST="$(GOTEST) -count=1")
 
 # The dot hides the installed files from the go command and from test/lint.
 clients life bench install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
@@ -100,9 +106,9 @@ install-telegraf:
 
 # Nothing runs beside a test that depends on time. Only lint and sim share the cores, because both only compute.
 check: build ## what CI runs; prints the time of each target
-	$(MAKE) timed-test EXCEPT_SHORTENED=1
+	$(MAKE) timed-test
 	$(MAKE) -j2 timed-lint timed-sim-short
-	$(MAKE) -j1 $(addprefix timed-,test-long e2e race-core demo upgrade chaos console doctors life)
+	$(MAKE) -j1 $(addprefix timed-,test-harness e2e-short race-core demo upgrade chaos)
 
 # A variable such as RUN=, or a flag such as -short in GOFLAGS, would narrow a stage, which would then be recorded as passed.
 # Make also takes variables from the environment, so NARROWING checks each one that this file reads. \x28 is a parenthesis.
@@ -111,12 +117,13 @@ NARROWING = $(strip $(filter-out TEST_SEED=%,$(MAKEOVERRIDES)) \
 	$(foreach name,$(READ_VARIABLES),$(if $(filter environment,$(origin $(name))),$(name)=$($(name)))) \
 	$(addprefix GOFLAGS=,$(filter-out -trimpath -vet=% -buildvcs=% -mod=% -modcacherw -p=%,$(GOFLAGS))))
 
-check-all: ## check, and all slower tests; installs their tools; resumes on the same clean commit; must pass before a release (root, Debian)
+check-all: ## check, and all slower tests; installs their tools; repeats only the stages whose inputs have changed; must pass before a release (root, Debian)
 	$(if $(NARROWING),$(error check-all accepts no variable but TEST_SEED: remove $(NARROWING)))
 	.ci/install all
 	CI=1 .ci/stage --resume $(CURDIR)/bin/checks $(MAKE) -j1 check check-slow
 
 check-slow: build
+	$(MAKE) -j1 $(addprefix timed-,test-long e2e console doctors life)
 	$(MAKE) -j1 timed-powercut timed-test-packages timed-blackouts
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
 	$(MAKE) -j1 timed-clients timed-promqltest timed-race-rest timed-sim timed-spin
@@ -134,8 +141,6 @@ PRODUCT = $$($(GO) list ./... | grep -v /test/)
 CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go' ':!test' | xargs dirname | sort -u | sed 's|^|./|')
 # Those of them whose tests -short changes. Fuzz tests only run fewer mutations; see "make fuzz".
 SHORTENED = $$(git grep -lE 'testing\.Short|support/sample"' -- '*_test.go' ':!test' | xargs dirname | sort -ur | sed 's|^|./|')
-# "make check" leaves those out of "make test", because "make test-long" then runs them whole.
-QUICK = $(if $(EXCEPT_SHORTENED),$(call without,$(SLOWEST) $(PRODUCT),$(SHORTENED)),$(SLOWEST) $(PRODUCT))
 # These start first, so that none of them runs alone at the end.
 SLOWEST = ./node/valuealarm/hosttest ./node ./node/rollup/hosttest ./node/pipes/hosttest ./node/query/hosttest ./node/query ./vnode
 # "make check" runs these under the race detector: the log, the quorum, the replicas, and whole clusters.
@@ -311,5 +316,5 @@ $(LINTER): tools/go.mod go.mod
 $(JS_TOOLS): tools/js/package.json tools/js/package-lock.json
 	cd tools/js && npm ci --ignore-scripts --no-audit --no-fund
 
-.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-churn bench-alarms bench-plant bench-arbitrator deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e e2e-short test-harness check race race-core race-rest lint sim hunt fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-churn bench-alarms bench-plant bench-arbitrator deb rpm install test-packages
 .PHONY: lint-js govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 const markedText = "a-marked-row"
@@ -121,6 +122,7 @@ func TestDamageInEachFile(t *testing.T) {
 		for how, damage := range map[string]func(string, int64) error{"flip": flipBitAt, "truncate": os.Truncate, "remove": removeAt} {
 			for _, peer := range []string{"present", "absent"} {
 				t.Run(name+"/"+how+"/"+peer, func(t *testing.T) {
+					sample.Skip(t, 4)
 					t.Parallel()
 					kind.run(t, damage, peer == "present")
 				})

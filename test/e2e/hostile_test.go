@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/hostile"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
@@ -103,6 +104,7 @@ var hostileRequests = flag.Int("hostile-requests", 20, "the least number of requ
 
 // TestHostileWrites checks that two small hosts can flush, compare, back up and reload whatever they have accepted.
 func TestHostileWrites(t *testing.T) {
+	sample.SkipBulk(t)
 	c := startSmallPair(t, 1)
 	for _, shape := range hostile.Writes(time.Now()) {
 		t.Run(shape.Name, func(t *testing.T) {

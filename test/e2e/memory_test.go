@@ -14,12 +14,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // TestStatementsShareMemory checks that a host with little memory survives 200 concurrent INSERTs
 // that name one column of 4,001, and twenty concurrent large results. Results that can be streamed
 // must be complete. Sorted results that do not fit in memory may be rejected.
 func TestStatementsShareMemory(t *testing.T) {
+	sample.SkipBulk(t)
 	const limit = 400 << 20
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
 	h, _ := startSingle(t, "maxRetryWaitTime 300000") // a busy machine sorts slowly

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // This file tests that a host that replaces its replica keeps the old files for as long as they are needed.
@@ -124,6 +125,7 @@ func TestMasterDiesDuringRepair(t *testing.T) {
 		"wal lost, copying":   {loseWAL, `"replica created" group=2`},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sample.Skip(t, 3)
 			t.Parallel()
 			_, a, b, c := startPair(t, slowCopy, "dropGrace 0")
 			load := writeHistory(t, a, b, c)

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // attack is one kind of request, sent on many connections at once.
@@ -143,6 +144,7 @@ func limitMemory(t *testing.T, h *process) {
 // TestWorstInputs sends the most expensive requests that we know to a host with 2 GiB.
 // It must stay within its memory, and keep serving another account.
 func TestWorstInputs(t *testing.T) {
+	sample.SkipBulk(t)
 	const limit = smallHostBytes
 	h := programs.NewHost(t, "", "")
 	limitMemory(t, h)

@@ -32,7 +32,7 @@ func TestCheckAllRefusesToBeNarrowed(t *testing.T) {
 		"make check-all SEEDS=1":                      "remove SEEDS=1",
 		"SEEDS=1 make check-all":                      "remove SEEDS=1",
 		"DURATION=1s RUN=X make check-all":            "remove DURATION=1s RUN=X",
-		"QUICK=./client make -e check-all":            "remove QUICK=./client",
+		"PRODUCT=./client make -e check-all":          "remove PRODUCT=./client",
 		"GOFLAGS=-short make check-all":               "remove GOFLAGS=-short",
 	} {
 		r.expect("! "+command, want)

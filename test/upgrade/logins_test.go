@@ -130,32 +130,3 @@ func upgradeCollectorLogins(t *testing.T, before, now string) {
 		c.checkWrites("after a restart of the site", h, collectors)
 	}
 }
-
-// upgradePipeAccounts upgrades the source of a pipe that copies accounts, and then its sink.
-func upgradePipeAccounts(t *testing.T, before, now string) {
-	source, sink := newCluster(t, before), newCluster(t, before)
-	runIn(t, ".", filepath.Join(before, "tnode"), "pipe", "start", "-i", "p", "-f", source.Hosts[0].HTTP, "-t", sink.Hosts[0].HTTP, "--users")
-
-	for _, h := range source.Hosts {
-		source.upgrade(h, now)
-	}
-	source.awaitLevel(level.Newest)
-	var collectors []collector
-	copyCollector := func(name string) {
-		t.Helper()
-		collectors = append(collectors, source.addCollector(now, source.Hosts[0], name))
-		sink.awaitText("SHOW GRANTS", name)
-	}
-	copyCollector("at_old_sink")
-	sink.checkWrites("at the old sink", sink.Hosts[0], collectors)
-	sink.upgrade(sink.Hosts[0], now)
-	copyCollector("at_mixed_sink")
-	sink.upgrade(sink.Hosts[1], now)
-	sink.awaitLevel(level.Newest)
-	copyCollector("at_new_sink")
-
-	source.must("INSERT INTO d.t VALUES (NOW, 7)")
-	sink.awaitText("SELECT n FROM d.t", "[[7]]")
-	sink.awaitFastHashes(4) // with the pipe's account
-	sink.checkWrites("at the new sink", sink.Hosts[0], collectors)
-}

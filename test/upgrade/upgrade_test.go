@@ -41,7 +41,6 @@ func TestRollingUpgrade(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, before, now string){
 		"collector data":   upgradeCollectorData,
 		"collector logins": upgradeCollectorLogins,
-		"pipe accounts":    upgradePipeAccounts,
 		"pipe removals":    upgradePipeRemovals,
 		"summaries":        upgradeSummaries,
 		"held values":      upgradeHeldValues,

@@ -1,5 +1,5 @@
-// Package sample shortens tests under -short, which "make test" and "make race" pass. "make test-long"
-// runs every case.
+// Package sample shortens tests under -short, which the stages of "make check" pass.
+// "make test-long" and "make e2e" run every case.
 package sample
 
 import (
@@ -34,6 +34,14 @@ func From[T any](t testing.TB, cases []T) []T {
 	return cases[chosen[0]:][:len(chosen)]
 }
 
+// Skip skips a subtest of a large table under -short, except for one in n of them. The seed and the name of the subtest decide.
+func Skip(t testing.TB, n uint64) {
+	t.Helper()
+	if testing.Short() && seeds.For(t)%n != 0 {
+		t.Skipf("-short: only one in %d cases runs", n)
+	}
+}
+
 // Size returns full, or short under -short. It is for the size of a loop or of data that cannot be sampled.
 func Size[T any](full, short T) T {
 	if testing.Short() {
@@ -46,6 +54,6 @@ func Size[T any](full, short T) T {
 func SkipBulk(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("-short: much data; make test-long runs it")
+		t.Skip("-short: much data; make test-long or make e2e runs it")
 	}
 }
