@@ -3,6 +3,7 @@ package undo
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -39,18 +40,23 @@ func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.
 	if err != nil {
 		return nil, err
 	}
+	all, err := svc.listDropped(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	return query.ResultOf(all), nil
+}
 
-	all := route.NewPart(droppedColumns...)
-	responses, err := svc.Engine.FetchParts(ctx, &route.Request{
-		Database: db.Name,
-		Text:     q.String(),
-		Parsed:   q,
-		Time:     sql.TimeContext{Zone: c.Session.Zone},
-	}, db.Groups)
+// listDropped returns the dropped tables of db as rows of droppedColumns, sorted by name.
+func (svc *Service) listDropped(ctx context.Context, db meta.Database) (*route.Part, error) {
+	q := &sql.Show{Kind: sql.ShowDroppedTables, Database: db.Name}
+	request := &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: time.UTC}}
+	responses, err := svc.Engine.FetchParts(ctx, request, db.Groups)
 	if err != nil {
 		return nil, err
 	}
 
+	all := route.NewPart(droppedColumns...)
 	for g, p := range responses {
 		if len(p.Columns) != len(droppedColumns) {
 			return nil, route.ErrBadResponse
@@ -62,9 +68,7 @@ func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.
 			}
 		}
 	}
-
-	err = query.SortByName(ctx, all)
-	return query.ResultOf(all), err
+	return all, query.SortByName(ctx, all)
 }
 
 // droppedPart lists the trash of one vgroup.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -81,14 +82,32 @@ func (svc *Service) undropOrPurge(ctx context.Context, s access.Session, u sql.U
 	if err != nil {
 		return err
 	}
-	if u.ID, err = svc.undropOrPurgeTable(ctx, s, db, u); err != nil {
+	var left []string
+	if u.ID, left, err = svc.undropOrPurgeTable(ctx, db, u); err != nil {
 		return err
 	}
+
 	// After PURGE, a failure is harmless: the leftover grants can never be restored.
 	if err := svc.releaseGrants(ctx, db, u); err != nil && !u.Purge {
 		return unfinishedError(err, "the table was restored, but its grants may be missing: check SHOW GRANTS")
 	}
+	if len(left) > 0 {
+		return leftChildrenError(db, u.ID, left)
+	}
 	return nil
+}
+
+// leftChildrenError reports the child tables that UNDROP STABLE has left in the trash, under the id of their super table.
+func leftChildrenError(db meta.Database, trashID int64, left []string) error {
+	const maxNamed = 10
+	var statements []string
+	for _, name := range left[:min(len(left), maxNamed)] {
+		child := sql.Dropped{Object: sql.TableName{Database: db.Name, Name: name}, ID: trashID}
+		statements = append(statements, (&sql.UndropOrPurge{Dropped: child, As: name + "_old"}).String())
+	}
+	return meta.Errorf(errcode.Invalid, "the super table is restored, but %d of its child tables are still in the trash, "+
+		"because other tables have their names. SHOW %s.DROPPED TABLES lists them. Restore each under a free name: %s",
+		len(left), sql.TableName{Name: db.Name}, strings.Join(statements, "; "))
 }
 
 // unfinishedError reports a statement that has failed after it took effect in part.
@@ -96,24 +115,58 @@ func unfinishedError(cause error, state string) error {
 	return &meta.Error{Code: errcode.Conflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
 }
 
-// undropOrPurgeTable undrops or purges a table or super table, and returns its id.
+// undropOrPurgeTable undrops or purges a table or super table, and returns its id. left has the child tables
+// that stay in the trash.
 //
 // If u has no id, a first request only looks it up. One request could not do both: if its response
 // were lost, the retry would find the table gone from the trash, and could not return the id.
 // The next request changes the table, or reports a super table, which is then left to the mnode.
-func (svc *Service) undropOrPurgeTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
+func (svc *Service) undropOrPurgeTable(ctx context.Context, db meta.Database, u sql.UndropOrPurge) (_ int64, left []string, _ error) {
 	if u.ID == 0 {
 		p, err := svc.Engine.FetchPart(ctx, svc.trashRequest(db, u))
 		if err != nil {
-			return 0, err
+			return 0, nil, err
 		}
 		u.ID = trashIDOf(p)
 	}
 	p, err := svc.Engine.FetchPart(ctx, svc.trashRequest(db, u))
-	if err == nil && p.Super {
-		err = svc.Engine.Define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
+	if err != nil || !p.Super {
+		return u.ID, nil, err
 	}
-	return u.ID, err
+
+	define := command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())}
+	if u.Purge {
+		return u.ID, nil, svc.Engine.Define(ctx, db, define)
+	}
+
+	// A child whose name is in use becomes an entry of the trash, with the id of its super table.
+	// Tables that the same statement has dropped have that id too, but are listed already.
+	before, err := svc.droppedWithID(ctx, db, u.ID)
+	if err == nil {
+		err = svc.Engine.Define(ctx, db, define)
+	}
+	if err != nil {
+		return u.ID, nil, err
+	}
+	after, err := svc.droppedWithID(ctx, db, u.ID)
+	if err != nil {
+		return u.ID, nil, unfinishedError(err, "the super table was restored: check SHOW DROPPED TABLES for its children, and SHOW GRANTS")
+	}
+	return u.ID, slices.DeleteFunc(after, func(name string) bool { return slices.Contains(before, name) }), nil
+}
+
+// droppedWithID returns the names of the tables that have an id in the trash of db.
+func (svc *Service) droppedWithID(ctx context.Context, db meta.Database, trashID int64) (names []string, _ error) {
+	list, err := svc.listDropped(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range list.AllRows() {
+		if row[2].Int == trashID {
+			names = append(names, row[0].Text)
+		}
+	}
+	return names, nil
 }
 
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.

@@ -25,9 +25,11 @@ func (h *testHost) wantListed(t *testing.T, statement string, words int, want st
 func TestShowListsEachObjectOnce(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		l := newHost(t)
-		l.mustRun(t, "DELETE FROM tank; DELETE FROM st WHERE ts < NOW - 1h; DELETE FROM st; DELETE FROM t")
+		l.mustRun(t, "DELETE FROM tank; DELETE FROM st WHERE ts < NOW - 1h; DELETE FROM st")
+		second := l.newestDelete(t)
+		l.mustRun(t, "DELETE FROM t")
 		l.wantListed(t, "SHOW DELETES", 1, "tank st st t")
-		l.mustRun(t, "UNDELETE FROM st; PURGE DELETE FROM tank")
+		l.mustRun(t, "UNDELETE FROM st ID "+second+"; PURGE DELETE FROM tank")
 		l.wantListed(t, "SHOW DELETES", 1, "st t")
 		l.mustRun(t, "DROP TABLE w, tank; DROP STABLE st")
 		l.wantListed(t, "SHOW DROPPED TABLES", 2, "st super tank table w table")
@@ -61,11 +63,12 @@ func TestUndeleteNamesWhatIsMissing(t *testing.T) {
 		DROP TABLE w
 		UNDELETE FROM st => 0x0118 3 rows were restored: some child tables are in the trash: UNDROP them. To repeat
 		UNDROP TABLE w
+		UNDELETE FROM st
 		DELETE FROM t
 		ALTER DATABASE d KEEP 10d
 		UNDELETE FROM t => 0x0118 restored: some rows are older than KEEP: make it longer, or correct the clock. To repeat`)
 		l.diskFull = true
-		l.script(t, "UNDELETE FROM st => 0x0118 0 rows were restored: the disk of dnode 1 is nearly full")
+		l.script(t, "UNDELETE FROM t => 0x0118 0 rows were restored: the disk of dnode 1 is nearly full")
 	})
 }
 

@@ -152,7 +152,7 @@ func TestUndropRestoresGrants(t *testing.T) {
 		CREATE TABLE w (ts TIMESTAMP, other INT)
 		REVOKE READ ON d.revoked FROM joe`)
 		l.wantGrants(t)
-		l.script(t, "UNDROP STABLE st")
+		l.script(t, "UNDROP STABLE st => 0x0118 the super table is restored")
 		l.wantGrants(t, "d.st") // t was dropped earlier, and the name w is in use
 		l.mustRun(t, "UNDROP TABLE t; DROP TABLE st; UNDROP TABLE st")
 		l.wantGrants(t, "d.st", "d.t")
@@ -335,5 +335,20 @@ func TestDropPurgesNoOtherDatabase(t *testing.T) {
 			c.Exec(fmt.Sprint("UNDROP DATABASE line", i))
 			c.CheckCells(fmt.Sprintf("SELECT v FROM line%d.t", i), fmt.Sprint(i))
 		}
+	})
+}
+
+func TestUndropStableNamesTheChildrenThatItLeaves(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		h := newHost(t)
+		h.mustRun(t, "DROP TABLE st, tank; CREATE TABLE t (ts TIMESTAMP, v INT); CREATE STABLE w (ts TIMESTAMP, v INT) TAGS (k INT)")
+
+		_, err := h.run("UNDROP STABLE st")
+		_, advice, _ := strings.Cut(fmt.Sprint(err), "under a free name: ")
+		if !strings.Contains(fmt.Sprint(err), "2 of its child tables") {
+			t.Fatalf("got %v, want an error for t and w", err)
+		}
+		h.mustRun(t, advice)
+		h.script(t, "SELECT tbname, SUM(v) FROM st PARTITION BY tbname ORDER BY tbname => t_old 7, w_old 11")
 	})
 }

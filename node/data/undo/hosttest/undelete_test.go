@@ -2,6 +2,7 @@ package hosttest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,10 +24,13 @@ func TestUndelete(t *testing.T) {
 		DELETE FROM st WHERE ts > NOW - 365d => 3
 		UNDELETE FROM st ID 5 => 0x2603
 		PURGE DELETE FROM st => 0x0118
+		UNDELETE FROM st => 0x0118 2 DELETE statements`)
+		newest := "UNDELETE FROM st ID " + l.newestDelete(t)
+		l.script(t, `
 		DROP TABLE w => 0
-		UNDELETE FROM st => 0x0118
+		`+newest+` => 0x0118 some child tables are in the trash
 		UNDROP TABLE w => 0
-		UNDELETE FROM st => 1
+		`+newest+` => 1
 		SELECT SUM(v) FROM st => 13
 		UNDELETE FROM st => 1
 		UNDELETE FROM st => 0x2603
@@ -67,7 +71,7 @@ func TestDeletesAtTheSameTimeStayApart(t *testing.T) {
 				l.mustRun(t, "DELETE FROM "+table)
 			}
 			l.engine = l.services.Engine // a gateway loses the number of rows
-			l.script(t, fmt.Sprintf("UNDELETE FROM %s => 0\nUNDELETE FROM %[1]s => %d", table, rows))
+			l.script(t, fmt.Sprintf("UNDELETE FROM %s ID %s => 0\nUNDELETE FROM %[1]s => %[3]d", table, l.newestDelete(t), rows))
 		}
 	})
 }
@@ -75,7 +79,8 @@ func TestDeletesAtTheSameTimeStayApart(t *testing.T) {
 func TestUndeleteSurvivesLostResponses(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		l := newGateway(t)
-		l.mustRun(t, "DELETE FROM tank WHERE ts < NOW - 1h; DELETE FROM tank; UNDELETE FROM tank")
+		l.mustRun(t, "DELETE FROM tank WHERE ts < NOW - 1h; DELETE FROM tank")
+		l.mustRun(t, "UNDELETE FROM tank ID "+l.newestDelete(t))
 		l.script(t, "SELECT v FROM tank => 2")
 	})
 }
@@ -127,4 +132,42 @@ func FuzzDeletesRequest(tf *testing.F) {
 			_, _ = c.Services(0).Undo.Handlers()[methodDeletes](t.Context(), id.UUID{}, group, body) // it must not panic
 		}
 	})
+}
+
+// Only the first of two statements holds the rows that both cover. The advice must bring back the newest values.
+func TestUndeleteAmongSeveralNeedsID(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ first, second, undone string }{
+		"repeated":                 {"t", "t", "t"},
+		"repeated for all":         {"st", "st", "st"},
+		"super table, then child":  {"st", "t", "t"},
+		"child, then super table":  {"t", "st", "st"},
+		"the older one is a child": {"t", "st", "t"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Run(t, func(t *testing.T) {
+				h := newHost(t)
+				h.mustRun(t, "INSERT INTO t VALUES (TODAY() - 1d, 10); DELETE FROM "+c.first+"; DELETE FROM tank")
+				h.mustRun(t, "INSERT INTO t VALUES (TODAY() - 1d, 20); DELETE FROM "+c.second)
+
+				_, err := h.run("UNDELETE FROM " + c.undone)
+				_, advice, _ := strings.Cut(fmt.Sprint(err), "the newest first: ")
+				if strings.Count(advice, "UNDELETE") != 2 {
+					t.Fatalf("got %v, want the two statements", err)
+				}
+				h.script(t, "SELECT COUNT(*) FROM t => 0")
+				h.mustRun(t, advice)
+				h.script(t, `
+					SELECT v FROM st ORDER BY v => 3, 4, 5, 6, 20
+					UNDELETE FROM tank => 2`)
+			})
+		})
+	}
+}
+
+// newestDelete returns the ID in the last row of SHOW DELETES.
+func (h *testHost) newestDelete(t *testing.T) string {
+	t.Helper()
+	rows := h.mustRun(t, "SHOW DELETES")
+	return strings.Fields(rows[len(rows)-1])[1]
 }
