@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,6 +19,7 @@ import (
 
 // This file runs INSERT ... SELECT as a series of ordinary writes. The statement is not atomic. Nor is it
 // idempotent if it reads its target: a repetition sees the rows that a failed attempt has written.
+// Such a statement therefore checks all its rows before it writes one.
 
 // insertResult writes all pages of result to the table of q, and turns result into their row count.
 func (s *selection) insertResult(ctx context.Context, q *sql.InsertSelect, result *Result) error {
@@ -25,10 +27,7 @@ func (s *selection) insertResult(ctx context.Context, q *sql.InsertSelect, resul
 	if err != nil {
 		return err
 	}
-	page := result.page
-	if result.next != nil {
-		page, err = w.firstRows(ctx, q.Query, result)
-	}
+	page, err := w.firstRows(ctx, q.Query, result)
 	for err == nil {
 		if err = w.write(ctx, page); err != nil || result.next == nil {
 			break
@@ -52,13 +51,15 @@ type resultWriter struct {
 	*selection
 	table     sql.TableName
 	names     []string
+	schema    []sql.Column // all columns of the table
 	columns   []sql.Column // the target of each column of the query
+	key       int          // the column of the query that has the timestamps
 	precision sql.Precision
-	written   int64
 
-	// If the query gives the timestamps as text, textKey is that column, and otherwise -1.
-	textKey   int
-	discarded ingest.DiscardError
+	readsTarget bool // the only page has all rows
+	times       distinctTimes
+	written     int64
+	discarded   ingest.DiscardError
 }
 
 func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, result *Result) (*resultWriter, error) {
@@ -82,7 +83,8 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		table:     sql.TableName{Database: db.Name, Name: q.Table.Name},
 		names:     q.Columns,
 		precision: db.Options.TimeUnit(),
-		textKey:   -1,
+		schema:    schema.Columns,
+		times:     distinctTimes{memory: result.memory, precision: result.Precision},
 	}
 	if w.precision != result.Precision {
 		return nil, sql.Unsupported("INSERT ... SELECT between different precisions")
@@ -105,10 +107,10 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		if i < 0 {
 			return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + name + sql.SuggestName(name, all)}
 		}
-		if i == 0 && result.Columns[len(w.columns)].Type.Storage() == sql.StoreBytes {
-			w.textKey = len(w.columns)
-		}
 		w.columns = append(w.columns, schema.Columns[i])
+	}
+	if w.key = slices.Index(w.names, all[0]); w.key < 0 {
+		return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + all[0] + ", the timestamp, must be among the columns"}
 	}
 	return w, nil
 }
@@ -123,9 +125,11 @@ func (w *resultWriter) firstRows(ctx context.Context, q *sql.Select, result *Res
 		inDatabase := w.session.DatabaseOf(t) == w.table.Database || slices.Contains(w.matches[t], w.table.Database)
 		return inDatabase && (t.Name == w.table.Name || t.Name == super)
 	}
-	if err != nil || !slices.ContainsFunc(q.Tables(), isTarget) {
+	w.readsTarget = slices.ContainsFunc(q.Tables(), isTarget)
+	if err != nil || !w.readsTarget || result.next == nil {
 		return result.page, err
 	}
+
 	all := exec.NewBatch(result.memory, route.Declarations(result.Columns))
 	for {
 		exec.Append(all, result.page, 0, result.Rows)
@@ -142,56 +146,119 @@ func (w *resultWriter) firstRows(ctx context.Context, q *sql.Select, result *Res
 // it stays below ingest.MaxWriteBytes.
 const insertBatchBytes = ingest.MaxWriteBytes / 4
 
-// write writes the rows of b.
+// A timedRow is a row of a page, with its timestamp in the target.
+type timedRow struct {
+	index int
+	ts    int64
+}
+
+// write checks and writes the rows of b.
 func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	defer alloc.Recover(&err)
 	m := w.env.Memory.Fork(ctx)
 	defer m.Release()
-	rows, bytes := []ingest.TableRows{{Table: w.table.Name, Columns: w.names}}, 0
-	stamps, err := w.settleTimes(ctx, m, b)
-	if err != nil {
+
+	rows, err := w.timedRows(ctx, m, b)
+	if err != nil || len(rows) == 0 {
 		return err
 	}
-	for row := range b.Rows {
-		for i, c := range w.columns {
-			if row < len(stamps) && stamps[row].ShiftSeconds != 0 {
-				break
-			}
-			v, err := w.convert(b.Columns[i].Value(row), c)
-			if err != nil {
-				return err
-			}
-			if i == w.textKey && row < len(stamps) {
-				v.Int = stamps[row].Time
-			}
-			rows[0].Values = alloc.Append(m, rows[0].Values, v)
-			bytes += 8 + len(v.Text)
-		}
-		if bytes == 0 || bytes < insertBatchBytes && row < b.Rows-1 {
-			continue
-		}
-		cpu.Release(ctx)
-		n, err := w.writer.Write(ctx, w.session, w.table.Database, rows)
-		if err != nil {
+	times := alloc.Make[int64](w.times.memory, len(rows))
+	for i, row := range rows {
+		times[i] = row.ts
+	}
+	if err := w.times.add(times); err != nil {
+		return err
+	}
+
+	if w.readsTarget {
+		if err := w.eachBatch(m, b, rows, func(values []sql.Value) error { return w.checkValues(ctx, values) }); err != nil {
 			return err
 		}
-		w.written, rows[0].Values, bytes = w.written+n, rows[0].Values[:0], 0
+		moveExtremesFirst(rows) // only the leader knows which times it accepts, and it refuses a whole batch
 	}
+	return w.eachBatch(m, b, rows, func(values []sql.Value) error {
+		cpu.Release(ctx)
+		n, err := w.writer.Write(ctx, w.session, w.table.Database, []ingest.TableRows{{Table: w.table.Name, Columns: w.names, Values: values}})
+		if err == nil {
+			w.written += n
+		}
+		return err
+	})
+}
+
+// moveExtremesFirst moves the oldest and the newest row to the front.
+func moveExtremesFirst(rows []timedRow) {
+	slices.SortFunc(rows, func(a, b timedRow) int { return cmp.Compare(a.ts, b.ts) })
+	newest := rows[len(rows)-1]
+	copy(rows[1:], rows)
+	rows[0] = newest
+}
+
+// checkValues returns the error that a write would return for a value that does not fit its column.
+func (w *resultWriter) checkValues(ctx context.Context, values []sql.Value) error {
+	m := w.env.Memory.Fork(ctx)
+	defer m.Release()
+	_, _, err := (&sql.Batches{Memory: m}).AppendTyped(w.schema, w.names, values)
+	return err
+}
+
+// eachBatch converts rows of b, and calls visit with the values of each write. The first write has at least two
+// rows, if there are as many. visit must not keep its argument.
+func (w *resultWriter) eachBatch(m *alloc.Allocator, b *exec.Batch, rows []timedRow, visit func([]sql.Value) error) error {
+	var values []sql.Value
+	bytes := 0
+	for n, row := range rows {
+		for i, c := range w.columns {
+			v := sql.Value{Type: sql.TypeTimestamp, Int: row.ts}
+			if i != w.key {
+				var err error
+				if v, err = w.convert(b.Columns[i].Value(row.index), c); err != nil {
+					return err
+				}
+			}
+			values = alloc.Append(m, values, v)
+			bytes += 8 + len(v.Text)
+		}
+
+		if isFull := bytes >= insertBatchBytes && n > 0; isFull || n == len(rows)-1 {
+			if err := visit(values); err != nil {
+				return err
+			}
+			values, bytes = values[:0], 0
+		}
+	}
+	alloc.Drop(m, values)
 	return nil
 }
 
-// settleTimes applies the rules of INSERT ... VALUES to the timestamps of one page, if they are texts. It returns
-// a stamp for each row before the first invalid time, which convert reports. A stamp with a shift is discarded.
-func (w *resultWriter) settleTimes(ctx context.Context, m *alloc.Allocator, b *exec.Batch) (stamps []sql.Stamp, _ error) {
-	if w.textKey < 0 {
-		return nil, nil
-	}
-	for row := range b.Rows {
-		stamp, err := sql.ParseStamp(b.Columns[w.textKey].Value(row).Text, w.env.Time.Zone, w.precision)
+// timedRows returns the rows of b that are to be written.
+func (w *resultWriter) timedRows(ctx context.Context, m *alloc.Allocator, b *exec.Batch) ([]timedRow, error) {
+	keys := &b.Columns[w.key]
+	rows := alloc.Make[timedRow](m, b.Rows)
+	for i := range rows {
+		v, err := w.convert(keys.Value(i), w.schema[0])
 		if err != nil {
-			break
+			return nil, err
 		}
-		stamps = alloc.Append(m, stamps, stamp)
+		if v.IsNull() {
+			return nil, &sql.Error{Code: errcode.ValueType, Text: "Invalid value type: the timestamp cannot be NULL"}
+		}
+		rows[i] = timedRow{i, v.Int}
+	}
+	if keys.Type.Storage() != sql.StoreBytes {
+		return rows, nil
+	}
+	return w.settleTimes(ctx, m, keys, rows)
+}
+
+// settleTimes applies the rules of INSERT ... VALUES to timestamps that are texts. It omits the rows that they discard.
+func (w *resultWriter) settleTimes(ctx context.Context, m *alloc.Allocator, texts *sql.Values, rows []timedRow) ([]timedRow, error) {
+	stamps := alloc.Make[sql.Stamp](m, len(rows))
+	for i := range stamps {
+		var err error
+		if stamps[i], err = sql.ParseStamp(texts.Value(i).Text, w.env.Time.Zone, w.precision); err != nil {
+			return nil, err
+		}
 	}
 	history := func(from, to int64) ([]int64, error) {
 		cpu.Release(ctx) // the query needs a slot of its own
@@ -201,19 +268,15 @@ func (w *resultWriter) settleTimes(ctx context.Context, m *alloc.Allocator, b *e
 		return nil, err
 	}
 
-	log := ingest.RoundingLog[struct{}]{Memory: m}
-	log.Begin(w.table.Name, slices.Delete(slices.Clone(w.names), w.textKey, w.textKey+1))
-	for _, stamp := range stamps {
+	rows = rows[:0]
+	for i, stamp := range stamps {
 		if stamp.ShiftSeconds != 0 {
 			w.discarded.Add(w.table.Name, func() string { return stamp.Explain(w.env.Time.Zone, w.precision) })
 		} else {
-			log.Add(stamp.Time, stamp.CutNanos, struct{}{})
+			rows = append(rows, timedRow{i, stamp.Time})
 		}
 	}
-	for r := range log.Replaced {
-		w.discarded.Add(r.Table, func() string { return r.Reason(w.precision) })
-	}
-	return stamps, nil
+	return rows, nil
 }
 
 // reportDiscarded returns nil unless the statement has discarded rows.

@@ -331,7 +331,8 @@ func TestInsertSelectFromPatternWithItsTarget(t *testing.T) {
 		h := newShips(t)
 		rowsEach := fillShips(t, h)
 		run(t, h.gateway, "ALTER STABLE ship_c.pumps ADD COLUMN note VARCHAR(1000)")
-		run(t, h.gateway, "INSERT INTO ship_c.p1 SELECT ts + 10m, flow, REPEAT('x', 1000) FROM `*`.pumps WHERE ts < NOW")
-		h.script(t, fmt.Sprintf("SELECT COUNT(*) FROM ship_c.p1 => %d", 2*rowsEach))
+		run(t, h.gateway, "INSERT INTO ship_c.p1 SELECT ts + 10m + CASE dbname WHEN 'ship_a' THEN 0 WHEN 'ship_b' THEN 9000 ELSE 18000 END, "+
+			"flow, REPEAT('x', 1000) FROM `*`.pumps WHERE ts < NOW")
+		h.script(t, fmt.Sprintf("SELECT COUNT(*) FROM ship_c.p1 => %d", 4*rowsEach))
 	})
 }
