@@ -105,7 +105,10 @@ var Grammar = []Topic{{
 	Name:   "INSERT SELECT",
 	Syntax: "INSERT INTO [db.]table [(column, ...)] query",
 	Text: "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp. " +
-		"A value that does not fit its column is an error. The statement is not atomic: after an error, the rows written so far remain.",
+		"A value that does not fit its column is an error, and so are two rows with the same timestamp. " +
+		"A result of more than 500,000 rows may need ORDER BY its timestamp for that check. " +
+		"The statement is not atomic: after an error, the rows written so far remain. " +
+		"But if it reads the table that it writes, it first checks all rows, which must then fit into statementMemory.",
 	Examples: []string{"INSERT INTO p2 (ts, flow) SELECT _wstart, AVG(flow) FROM p1 INTERVAL(1h)"},
 }, {
 	Name:   "CREATE VIEW",
@@ -361,17 +364,19 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "Deletes rows and returns their number. UNDELETE can restore them until dropGrace expires. " +
 		"The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
 		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. " +
-		"So is a number that would be a time between 2000 and a century from now in another unit than the database's, " +
-		"such as 1798761600000 for PRECISION 'ns', as the digits of a date, or as a year near the present one: " +
-		"write that time in quotes. A number beside NOW or TODAY(), as in NOW - 30, is refused unless it amounts to " +
-		"whole hours or at least a day: write a duration, such as 30d. The tables are not dropped.",
-	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
+		"A bound must certainly be a time. It is a time in single quotes, NOW or TODAY(), or a number. " +
+		"Beside it may stand only a duration with a unit, as in NOW - 30d; NOW - 30 is refused. " +
+		"It may pass through CAST, TIMETRUNCATE, TO_CHAR, TO_ISO8601, TO_TIMESTAMP and TO_UNIXTIMESTAMP. " +
+		"A number counts in the database's unit, and is 0, the largest BIGINT, or a time in the years 2000 to 2261. " +
+		"Any other bound lies in the years 1900 to 2261. The tables are not dropped.",
+	Examples: []string{"DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
 }, {
 	Name:   "UNDELETE",
 	Syntax: "UNDELETE FROM [db.]{table | stable} [ID n]",
-	Text: "Undoes the last DELETE that SHOW DELETES lists for that name, or the one with the ID, and returns the number of rows. " +
+	Text: "Undoes one DELETE that SHOW DELETES lists for that name, and returns the number of rows. " +
+		"It needs the ID if several are listed for the table, its super table or its child tables. " +
 		"Values that were written since remain. If some rows cannot be restored, it restores the others and returns an error.",
-	Examples: []string{"UNDELETE FROM p1"},
+	Examples: []string{"UNDELETE FROM pumps"},
 }, {
 	Name: "ALTER TABLE",
 	Syntax: "ALTER {TABLE | STABLE} [db.]name {ADD | MODIFY} {COLUMN | TAG} name type\n" +

@@ -302,6 +302,7 @@ func (p *parser) minutes(o *option, written string) int64 {
 			n = v.Int * day
 		}
 	case p.tok.kind == span && written != "days":
+		p.refuseCapitalM()
 		last := len(value) - 1
 		// Duration cannot be used here: 365,000 days overflow 64 bits of nanoseconds.
 		if v, err := strconv.ParseUint(value[:last], 10, 40); err == nil {

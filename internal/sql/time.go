@@ -395,12 +395,21 @@ func (p *parser) duration() Duration {
 		return Duration{}
 	}
 	d, ok := parseDuration(p.tok.text)
+	p.refuseCapitalM()
 	if !ok {
 		p.fail(errorf(errcode.Syntax, "syntax error near \"%s\": not a duration of at most 292 years", clip(p.tok.text)))
 		return Duration{}
 	}
 	p.advance()
 	return d
+}
+
+// refuseCapitalM fails if the current token is a duration such as 6M, which many programs read as months.
+func (p *parser) refuseCapitalM() {
+	if n, found := strings.CutSuffix(p.tok.text, "M"); found && !p.stored {
+		p.fail(errorf(errcode.Syntax, "syntax error near \"%[1]sM\": the unit M is ambiguous: write %[1]sm for minutes, or %[1]sn for months",
+			clip(n)))
+	}
 }
 
 // parseDuration parses a duration such as 10s. It converts a fraction to an integer count of a finer

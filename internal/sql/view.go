@@ -49,6 +49,7 @@ func (p *parser) createView(orReplace bool) *CreateView {
 	}
 	if p.accept("owner") {
 		s.Owner = p.userName()
+		p.stored = true // SHOW CREATE VIEW and backups state the owner
 	}
 	p.expect("as")
 
@@ -72,7 +73,7 @@ func (p *parser) createView(orReplace bool) *CreateView {
 // that database under another name has views that read the copy.
 func (s *CreateView) PortableText(database string) string {
 	p := newParser(s.Text)
-	p.tableStarts = []int{}
+	p.stored, p.tableStarts = true, []int{}
 	p.query()
 
 	var text strings.Builder
@@ -186,6 +187,7 @@ func (x *expansion) parse(view TableName, text string) (*Select, error) {
 	}
 
 	p := newParser(text)
+	p.stored = true
 	q := p.query()
 	if p.finish(); p.err != nil {
 		return nil, InView(p.err, view)

@@ -79,15 +79,15 @@ func (e *Engine) deleteOrCount(ctx context.Context, db meta.Database, r route.Re
 }
 
 // selectDelete returns the operation of a DELETE for one vgroup, with its tables selected. The
-// condition takes memory and processor time like that of a query.
-func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
+// condition takes memory and processor time like that of a query. isNew is false for a statement that the mnode has stored.
+func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request, isNew bool) (op.Delete, error) {
 	run := func(ctx context.Context, share *memory.Share) (_ op.Delete, err error) {
 		defer cpu.Release(ctx)
 		defer recoverQuery(e.log, &err)
 		defer alloc.Recover(&err)
 		m := alloc.From(ctx, share)
 		defer m.Release()
-		change, err := e.compileDelete(ctx, m, src, q, r)
+		change, err := e.compileDelete(ctx, m, src, q, r, isNew)
 		if err == nil {
 			change, err = src.Vnode.SelectTables(ctx, change)
 		}
@@ -102,7 +102,9 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 }
 
 // compileDelete compiles a DELETE into the operation for one vgroup.
-func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
+func (e *Engine) compileDelete(
+	ctx context.Context, m *alloc.Allocator, src *source, q *sql.Delete, r *route.Request, isNew bool,
+) (op.Delete, error) {
 	if err := checkNoUser(q.Where); err != nil {
 		return op.Delete{}, err
 	}
@@ -117,7 +119,7 @@ func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *sou
 		StrictText: true,
 	}
 	table := &queryplan.Table{Name: q.Table, Schema: src.declaration()}
-	w, err := queryplan.Where(q.Where, env, table, func(where sql.Expr, scope expr.Scope) error {
+	w, err := queryplan.Where(q.Where, env, table, isNew, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})
 	if err != nil {
@@ -181,7 +183,7 @@ func checkNoUser(where sql.Expr) (err error) {
 func (e *Engine) compileAndCountDelete(
 	ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request,
 ) (op.Op, int64, error) {
-	op, err := e.selectDelete(ctx, src, q, r)
+	op, err := e.selectDelete(ctx, src, q, r, true)
 	if err == nil {
 		err = v.CheckDelete(op)
 	}
@@ -251,7 +253,7 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 			if e.cluster.View().Job(req.Job).Failures > 0 { // it may have killed a host that is not back yet
 				ctx = context.WithValue(ctx, restrictedKey{}, true)
 			}
-			change, err = e.selectDelete(ctx, src, q, r)
+			change, err = e.selectDelete(ctx, src, q, r, false)
 			return cmp.Or(context.Cause(ctx), err) // a cancelled attempt is no refusal
 		})
 		change.Stable, change.Numbered = true, op.Numbered{Number: req.Number, Floor: req.Floor}

@@ -331,7 +331,7 @@ func TestFiguresMatchModel(t *testing.T) {
 				table.insertRandomRows(t, e, random, base)
 			}
 			from := random.IntN(modelTicks)
-			run(t, e, fmt.Sprintf("DELETE FROM pumps WHERE ts >= %d AND ts < %d", base+int64(from), base+int64(from+30)))
+			run(t, e, fmt.Sprintf("DELETE FROM pumps WHERE ts >= '%s' AND ts < '%[1]s' + 30a", time.UnixMilli(base+int64(from)).Format(time.RFC3339Nano)))
 			for _, table := range tables {
 				maps.DeleteFunc(table.rows, func(tick int, _ modelRow) bool { return from <= tick && tick < from+30 })
 			}

@@ -135,7 +135,8 @@ func (in *deliveryState) checkDeletes(ctx context.Context, t *catalog.Table, tom
 		}
 
 		// The sink's own pipes would replicate a DELETE of the whole range, which may have newer rows at the source.
-		rows := fmt.Sprintf("FROM %s WHERE _rowts >= %d AND _rowts < %d", in.nameOf(t.Name), covered.From, covered.To)
+		format := func(ts int64) string { return in.view.Config().Precision.Time(ts).Format(time.RFC3339Nano) }
+		rows := fmt.Sprintf("FROM %s WHERE _rowts >= '%s' AND _rowts < '%s'", in.nameOf(t.Name), format(covered.From), format(covered.To))
 		return heldBack(t.Name, "without the rows of a DELETE", e.UpTo.HLCTime,
 			fmt.Sprintf("To keep the sink's rows, run there: INSERT INTO %s SELECT * %s. To give them up, run there: DELETE %[2]s",
 				in.nameOf(t.Name), rows))

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -10,153 +12,200 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
-// A number of milliseconds is a time in 1970 to a database of nanoseconds, so ts > 1798451561000 would
-// delete all its rows. This file refuses the numbers in a DELETE that evidently mean another time. The
-// verdict depends only on the statement and its NOW, so all vgroups decide alike.
+// Any number is some time, so a bound that was meant as a date, or in another unit, could make a DELETE remove
+// every row. This file accepts only what is certainly a time:
+//
+//	time     = NOW | TODAY() | text | timestamp column or tag | number | converter(time, ...) | time ± duration
+//	duration = 30d | -duration | duration ± duration | duration * number | duration / number
+//
+// A number is 0, the largest BIGINT, or a time from 2000 to 2261. Any other bound lies between 1900 and 2261.
+// The verdict depends only on the statement and its NOW, so all vgroups decide alike.
 
-// checkNumericBounds checks each number that a condition compares with a timestamp.
-func checkNumericBounds(env *expr.Env, src *source, condition sql.Expr) (err error) {
-	check := func(subject sql.Expr, bounds ...sql.Expr) {
-		if f := src.fieldOf(subject); f == nil || f.Type != sql.TypeTimestamp {
-			return
-		}
-		for i := 0; i < len(bounds) && err == nil; i++ {
-			err = checkNumericBound(env, bounds[i])
-		}
-	}
+// The limits of a bound, as years in UTC. Nanoseconds in an int64 end in April 2262.
+const (
+	firstYear         = 1900
+	firstYearOfNumber = 2000
+	lastYear          = 2261
+)
+
+// converters are the functions whose result stands for the time in their first argument.
+var converters = []string{"cast", "timetruncate", "to_char", "to_iso8601", "to_timestamp", "to_unixtimestamp"}
+
+// A boundChecker applies the rule to the conditions on one table.
+type boundChecker struct {
+	env *expr.Env
+	src *source
+}
+
+// checkComparisons checks both sides of each comparison of a timestamp column or tag.
+func (c boundChecker) checkComparisons(condition sql.Expr) (err error) {
 	sql.Walk(condition, func(e sql.Expr) bool {
-		switch e := e.(type) {
-		case *sql.Between:
-			check(e.X, e.Low, e.High)
-		case *sql.In:
-			check(e.X, e.List...)
-		case *sql.Binary:
-			if expr.IsComparison(e.Op) {
-				check(e.X, e.Y)
-				check(e.Y, e.X)
-			}
-		}
-		return err == nil
-	})
-	return err
-}
-
-func checkNumericBound(env *expr.Env, bound sql.Expr) error {
-	if contains(namesTime, bound) {
-		return checkShifts(env, bound)
-	}
-
-	// A duration counts in the database's unit, so 1798451561000 - 1h is no recent time in any unit.
-	if start := shiftedOperand(bound); start != nil {
-		if err := checkNumericBound(env, start); err != nil {
-			return err
-		}
-	}
-
-	n, ok, err := constantTime(env, bound)
-	if !ok {
-		return err
-	}
-	meant, how := otherReading(n, env.Precision, env.Time.Now)
-	if how == "" {
-		return nil
-	}
-	return errorf(errcode.DeleteWhere, "DELETE: %s is %s in this database, whose PRECISION is '%s', but %s as %s: "+
-		"write the time that you mean in single quotes", sql.Brief(bound), describeTime(env.Precision.Time(n)), env.Precision,
-		describeTime(meant), how)
-}
-
-// checkShifts refuses a bound such as NOW - 30 or NOW - 30 * 86400. The number counts in the database's unit, so
-// a DELETE that is meant to keep 30 days would keep almost nothing. Whole hours, and a day or more, are evidently meant.
-func checkShifts(env *expr.Env, bound sql.Expr) (err error) {
-	isDuration := func(e sql.Expr) bool { _, ok := e.(sql.Duration); return ok }
-	hour := int64(time.Hour / env.Precision.Unit())
-	sql.Walk(bound, func(e sql.Expr) bool {
-		b, ok := e.(*sql.Binary)
-		shiftsTime := ok && (b.Op == sql.OpAdd || b.Op == sql.OpSub) && contains(namesPresent, b.X)
-		if !shiftsTime || contains(isDuration, b.Y) || contains(namesTime, b.Y) {
+		sides := comparedSides(e)
+		if err != nil || !slices.ContainsFunc(sides, c.isTimeOfRow) {
 			return err == nil
 		}
-		if n, ok, _ := constantTime(env, b.Y); ok && n%hour != 0 && max(n, -n) < 24*hour {
-			err = errorf(errcode.DeleteWhere, "DELETE: the number %s counts as %s in this database, whose PRECISION is '%s': "+
-				"write a duration with its unit, such as 30d", sql.Brief(b.Y), time.Duration(n)*env.Precision.Unit(), env.Precision)
+		for i := 0; i < len(sides) && err == nil; i++ {
+			err = c.checkBound(sides[i])
 		}
-		return err == nil
+		return false
 	})
 	return err
 }
 
-// shiftedOperand returns x if e is x plus or minus a duration, and otherwise nil.
-func shiftedOperand(e sql.Expr) sql.Expr {
-	b, ok := e.(*sql.Binary)
-	if !ok || b.Op != sql.OpAdd && b.Op != sql.OpSub {
-		return nil
-	}
-	_, startsWithDuration := b.X.(sql.Duration)
-	_, endsWithDuration := b.Y.(sql.Duration)
-	switch {
-	case endsWithDuration && !startsWithDuration:
-		return b.X
-	case startsWithDuration && !endsWithDuration:
-		return b.Y
+// comparedSides returns the operands of e if it is a comparison, and otherwise nil.
+func comparedSides(e sql.Expr) []sql.Expr {
+	switch e := e.(type) {
+	case *sql.Between:
+		return []sql.Expr{e.X, e.Low, e.High}
+	case *sql.In:
+		return append([]sql.Expr{e.X}, e.List...)
+	case *sql.Binary:
+		if expr.IsComparison(e.Op) {
+			return []sql.Expr{e.X, e.Y}
+		}
 	}
 	return nil
 }
 
-func describeTime(t time.Time) string {
+func (c boundChecker) isTimeField(e sql.Expr) bool {
+	f := c.src.fieldOf(e)
+	return f != nil && f.Type == sql.TypeTimestamp
+}
+
+// isTimeOfRow reports whether e is a timestamp that depends on a timestamp column or tag.
+func (c boundChecker) isTimeOfRow(e sql.Expr) bool {
+	if !contains(c.isTimeField, e) {
+		return false
+	}
+	compiled, err := c.env.Compile(e, c.src.scope)
+	return err == nil && compiled.Column.Type == sql.TypeTimestamp // the caller's compilation reports an error
+}
+
+// checkBound checks the form and the value of one side of a comparison.
+func (c boundChecker) checkBound(bound sql.Expr) error {
+	if err := c.checkTime(bound); err != nil {
+		return err
+	}
+	ts, isConstant, err := constantTime(c.env, bound)
+	if !isConstant || ts == math.MaxInt64 || c.isInYears(ts, firstYear) {
+		return err
+	}
+	return errorf(errcode.DeleteWhere, "DELETE: %s is %s, but a bound must lie in the years %d to %d: correct it, or omit it",
+		sql.Brief(bound), c.describe(ts), firstYear, lastYear)
+}
+
+// checkTime returns an error unless e has the form of a time.
+func (c boundChecker) checkTime(e sql.Expr) error {
+	if start := shiftedOperand(e); start != nil {
+		return c.checkTime(start)
+	}
+	call, isCall := e.(*sql.Call)
+	switch {
+	case c.namesTime(e):
+		return nil
+	case isCall && slices.Contains(converters, call.Name):
+		return c.checkTime(call.Args[0])
+	case !contains(c.namesTime, e):
+		return c.checkNumber(e)
+	}
+	return errorf(errcode.DeleteWhere, "DELETE: %s is not certainly a time: "+
+		"write a time in single quotes, or NOW with a duration that has a unit, as in NOW - 30d", sql.Brief(e))
+}
+
+// checkNumber checks a bound that names no time, and therefore counts in the database's unit.
+func (c boundChecker) checkNumber(e sql.Expr) error {
+	ts, ok, err := constantTime(c.env, e)
+	if err != nil {
+		return err
+	}
+	if ok && (ts == 0 || ts == math.MaxInt64 || c.isInYears(ts, firstYearOfNumber)) {
+		return nil
+	}
+
+	meaning := "no time"
+	if ok {
+		meaning = c.describe(ts)
+	}
+	return errorf(errcode.DeleteWhere, "DELETE: %s is %s in this database, whose PRECISION is '%s', but a number must be "+
+		"a time in the years %d to %d: write the time in single quotes, as in '2027-01-31 08:00:00'",
+		sql.Brief(e), meaning, c.env.Precision, firstYearOfNumber, lastYear)
+}
+
+// isInYears reports whether ts lies between the start of a year and the end of lastYear.
+func (c boundChecker) isInYears(ts int64, first int) bool {
+	start := func(year int) int64 {
+		return c.env.Precision.Of(time.Date(year, time.January, 1, 0, 0, 0, 0, time.UTC))
+	}
+	return ts >= start(first) && ts < start(lastYear+1)
+}
+
+func (c boundChecker) describe(ts int64) string {
+	t := c.env.Precision.Time(ts)
 	if t.Year() > 9999 {
 		return "after the year 9999"
 	}
 	return "'" + t.Format(time.RFC3339Nano) + "'"
 }
 
-// namesPresent reports whether e is NOW or TODAY.
-func namesPresent(e sql.Expr) bool {
-	c, isCall := e.(*sql.Call)
-	return isCall && (c.Name == "now" || c.Name == "today")
+// namesTime reports whether e is a time that does not depend on a unit: NOW, TODAY(), a timestamp column or tag,
+// a text other than a number, or a text with its format.
+func (c boundChecker) namesTime(e sql.Expr) bool {
+	switch e := e.(type) {
+	case *sql.Call:
+		return e.Name == "now" || e.Name == "today" || e.Name == "to_timestamp" && len(e.Args) > 0 && isString(e.Args[0])
+	case *sql.Literal:
+		return isString(e) && !isNumeral(e.Value.Text)
+	}
+	return c.isTimeField(e)
 }
 
-// namesTime reports whether e is NOW, TODAY or a text other than a number. These do not depend on a unit.
-func namesTime(e sql.Expr) bool {
-	l, isLiteral := e.(*sql.Literal)
-	return namesPresent(e) || isLiteral && isString(l) && strings.TrimLeft(strings.TrimSpace(l.Value.Text), "+0123456789") != ""
+func isNumeral(text string) bool {
+	_, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
+	return err == nil
 }
 
-// timeUnits lists the units in which programs count time.
-var timeUnits = []struct {
-	name   string
-	length time.Duration
-}{
-	{"seconds", time.Second}, {"milliseconds", time.Millisecond}, {"microseconds", time.Microsecond}, {"nanoseconds", time.Nanosecond},
+// shiftedOperand returns x if e is x plus or minus a duration, and otherwise nil.
+func shiftedOperand(e sql.Expr) sql.Expr {
+	b, ok := e.(*sql.Binary)
+	switch {
+	case !ok || b.Op != sql.OpAdd && b.Op != sql.OpSub || isDuration(b):
+		return nil
+	case isDuration(b.Y):
+		return b.X
+	case isDuration(b.X) && b.Op == sql.OpAdd:
+		return b.Y
+	}
+	return nil
 }
 
-// A number in this range around the present year is taken for a year.
-const yearsBack, yearsAhead = 20, 10
+// isDuration reports whether e is a length of time with a unit.
+func isDuration(e sql.Expr) bool {
+	isFactor := func(e sql.Expr) bool { return !contains(isNoArithmetic, e) }
+	switch e := e.(type) {
+	case sql.Duration:
+		return true
+	case *sql.Unary:
+		return e.Op == sql.OpNeg && isDuration(e.X)
+	case *sql.Binary:
+		switch e.Op {
+		case sql.OpAdd, sql.OpSub:
+			return isDuration(e.Y) && isDuration(e.X)
+		case sql.OpMul:
+			return isDuration(e.X) && isFactor(e.Y) || isFactor(e.X) && isDuration(e.Y)
+		case sql.OpDiv:
+			return isDuration(e.X) && isFactor(e.Y)
+		}
+	}
+	return false
+}
 
-// otherReading returns the recent time that n is in another unit than p, as the digits of a date or as a year, and
-// names that reading. The name is empty if there is none, or if n is a recent time in p.
-//
-// Recent times are those from the year 2000 until a century from now. So 0 and the largest BIGINT remain
-// valid as open ends.
-func otherReading(n int64, p sql.Precision, now time.Time) (meant time.Time, name string) {
-	const year2000 = 946_684_800
-	isRecent := func(seconds int64) bool { return seconds >= year2000 && seconds < now.AddDate(100, 0, 0).Unix() }
-	for _, unit := range timeUnits {
-		seconds := n / int64(time.Second/unit.length)
-		if isRecent(seconds) && unit.length == p.Unit() {
-			return time.Time{}, ""
-		}
-		if isRecent(seconds) {
-			meant, name = time.Unix(seconds, 0).UTC(), unit.name
-		}
+// isNoArithmetic reports whether e is anything but a number or an operator.
+func isNoArithmetic(e sql.Expr) bool {
+	switch e := e.(type) {
+	case *sql.Literal:
+		return !e.Value.Type.Numeric()
+	case *sql.Unary, *sql.Binary:
+		return false
 	}
-	for _, layout := range []string{"200601", "20060102", "200601021504", "20060102150405"} {
-		if t, err := time.Parse(layout, strconv.FormatInt(n, 10)); err == nil && isRecent(t.Unix()) {
-			meant, name = t, "a date"
-		}
-	}
-	if year := int64(now.Year()); n >= year-yearsBack && n <= year+yearsAhead {
-		meant, name = time.Date(int(n), time.January, 1, 0, 0, 0, 0, time.UTC), "a year"
-	}
-	return meant, name
+	return true
 }

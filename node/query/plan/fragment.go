@@ -328,7 +328,10 @@ func (b *leafBuilder) readFromOneEnd(items []sql.Expr) {
 // Where compiles a client's condition on a table, for a statement other than SELECT. It sets the
 // range and the filters of the leaf. check is called first, with the resolved condition and a scope
 // that gives the types of its names.
-func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, expr.Scope) error) (*exec.Leaf, error) {
+//
+// If isNew is set, the bounds of time must follow the rule in bounds.go. A stored statement is exempt, because
+// some vgroups may have applied it already.
+func Where(condition sql.Expr, env *expr.Env, t *Table, isNew bool, check func(sql.Expr, expr.Scope) error) (*exec.Leaf, error) {
 	// A mistake could match every table, so single quotes are suspect too.
 	if err := checkNamed(errcode.DeleteWhere, isString, condition); err != nil {
 		return nil, err
@@ -340,8 +343,8 @@ func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, exp
 	if err == nil {
 		err = check(and(q.where), src.scope)
 	}
-	if err == nil {
-		err = checkNumericBounds(env, src, and(q.where))
+	if err == nil && isNew {
+		err = boundChecker{env, src}.checkComparisons(and(q.where))
 	}
 	if err != nil {
 		return nil, err

@@ -115,7 +115,7 @@ func (p *pipe) followAdvice(f replication.Failure, turn int) {
 }
 
 var (
-	ownRows   = regexp.MustCompile(`_rowts >= (\d+) AND _rowts < (\d+)`)
+	ownRows   = regexp.MustCompile(`_rowts >= '(\S+)' AND _rowts < '(\S+)'`)
 	ownColumn = regexp.MustCompile(`the sink's (\w+), RENAME`)
 )
 
@@ -125,7 +125,8 @@ func (p *pipe) choose(f replication.Failure, turn int) {
 	c.w.tracef("the operator of %s reads: %s", c, f.Text)
 	c.w.model.wrote(c)
 	if rows := ownRows.FindStringSubmatch(f.Text); rows != nil {
-		c.delete(f.Table, block.Range{From: must(strconv.ParseInt(rows[1], 10, 64)), To: must(strconv.ParseInt(rows[2], 10, 64))})
+		parse := func(text string) int64 { return must(time.Parse(time.RFC3339Nano, text)).UnixMilli() }
+		c.delete(f.Table, block.Range{From: parse(rows[1]), To: parse(rows[2])})
 	} else if column := ownColumn.FindStringSubmatch(f.Text); column != nil {
 		c.alter(f.Table, sql.AlterRename, column[1], column[1]+strconv.FormatUint(c.w.nextSerial(), 10))
 	} else if c.schema(f.Table) != nil {
