@@ -2,12 +2,10 @@ package csvfile
 
 import (
 	"time"
-
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // When daylight saving time ends, an hour of local times occurs twice. This file tells the two hours
-// apart by the order of each table's lines; see sql.ClockOrder. If the order proves nothing, the lines of
+// apart by the order of each table's lines; see clockOrder. If the order proves nothing, the lines of
 // that hour are rejected.
 
 const maxSequences = 1 << 19 // the repeated times of further ones are rejected
@@ -15,7 +13,7 @@ const maxSequences = 1 << 19 // the repeated times of further ones are rejected
 // A sequenceKey identifies the lines of one table near one clock change.
 type sequenceKey struct {
 	table  uint64 // a hash of its name
-	change int64  // sql.ClockChange.At
+	change int64  // clockChange.At
 }
 
 // noteOrder adds r, a valid row with a local time, to c.sequences. The survey calls it for the whole file,
@@ -24,7 +22,7 @@ func (c *csvCodec) noteOrder(r *row) {
 	if c.times.zone == time.UTC {
 		return
 	}
-	change, isNear := sql.ChangeNear(r.time, c.times.zone, c.times.precision)
+	change, isNear := changeNear(r.time, c.times.zone, c.times.precision)
 	if !isNear {
 		return
 	}
@@ -34,7 +32,7 @@ func (c *csvCodec) noteOrder(r *row) {
 		if len(c.sequences) == maxSequences {
 			return
 		}
-		c.sequences[key] = new(sql.ClockOrder)
+		c.sequences[key] = new(clockOrder)
 	}
 	c.sequences[key].Add(change, r.line, r.time, r.repeated)
 }
@@ -42,7 +40,7 @@ func (c *csvCodec) noteOrder(r *row) {
 // resolveRepeated moves r to the later instant of its repeated time if the order says so. It returns
 // false if the order does not decide.
 func (c *csvCodec) resolveRepeated(r *row) bool {
-	change, _ := sql.ChangeNear(r.time, c.times.zone, c.times.precision)
+	change, _ := changeNear(r.time, c.times.zone, c.times.precision)
 	order := c.sequences[sequenceKey{r.table, change.At}]
 	if order == nil {
 		return false

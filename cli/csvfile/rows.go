@@ -44,7 +44,7 @@ type csvCodec struct {
 	// decideReading sets these fields.
 	surveying bool // convert collects evidence and sequences
 	evidence
-	sequences map[sequenceKey]*sql.ClockOrder
+	sequences map[sequenceKey]*clockOrder
 
 	// These fields belong to one pass.
 	parts      parts

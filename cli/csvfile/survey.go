@@ -141,7 +141,7 @@ func (c *csvCodec) decideReading(ctx context.Context) error {
 	for _, limit := range []int64{proposalLines, allLines} {
 		for revised := true; revised; {
 			c.evidence = evidence{profiles: make([]profile, len(c.header.texts))}
-			c.sequences = map[sequenceKey]*sql.ClockOrder{}
+			c.sequences = map[sequenceKey]*clockOrder{}
 			if err := c.survey(ctx, limit, nil); err != nil {
 				return err
 			}

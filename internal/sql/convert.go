@@ -51,7 +51,7 @@ func (tc TimeContext) Comparand(l *Literal, other Type, p Precision) (Value, err
 	case other.Storage() == StoreBytes, other.Storage() == StoreNone:
 		return l.Value, nil
 	case quoted && other == TypeTimestamp:
-		ts, err := ParseTime(v.Text, tc.Zone, p)
+		ts, err := tc.For(l).ParseTime(v.Text, p)
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	case v.Type.Storage() != StoreBytes && !v.Type.Numeric():
 		return l.Value, nil
@@ -193,7 +193,7 @@ func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) 
 
 	switch {
 	case c.Type == TypeTimestamp && v.Type == TypeVarchar:
-		ts, err := ParseTime(v.Text, tc.Zone, p)
+		ts, err := tc.ParseTime(v.Text, p)
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	case c.Type == TypeTimestamp:
 		return coerceTime(v)

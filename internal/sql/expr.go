@@ -36,6 +36,7 @@ type Literal struct {
 	written string
 	// DoubleQuoted is set for a string in double quotes. It is printed in single quotes.
 	DoubleQuoted bool
+	stored       bool // a string of a stored view; see TimeContext.For
 }
 
 // Call is a function call. NOW and TODAY are calls even when written without parentheses.
@@ -273,7 +274,7 @@ func (p *parser) primary() Expr {
 		v := Value{Type: TypeVarchar, Text: p.tok.string()}
 		doubleQuoted := p.src[p.tok.pos] == '"'
 		p.advance()
-		return &Literal{Value: v, DoubleQuoted: doubleQuoted}
+		return &Literal{Value: v, DoubleQuoted: doubleQuoted, stored: p.stored}
 	case span:
 		return p.duration()
 	case word:

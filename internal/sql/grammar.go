@@ -92,7 +92,7 @@ var Grammar = []Topic{{
 		"USING creates the table if it does not exist, and fails if the table exists and does not belong to that super table. " +
 		"With tbname among the columns, each row names its child table in a case-sensitive string. " +
 		"A missing table is created as by USING; an existing one keeps its tags. " +
-		"A row is discarded if its local time stays ambiguous at a change of the clocks " +
+		"A row is discarded if its local time occurs twice or never, unless it is live " +
 		"(see tnode help data/tables#when-the-clocks-change), " +
 		"or if rounding to the database's precision lets another row of the statement replace one of its values. " +
 		"The statement then stores the other rows, returns an error, and raises SAMPLES_DISCARDED.",

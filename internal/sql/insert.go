@@ -384,7 +384,7 @@ func (r *reader) parseWordConstant() Value {
 	case p.accept("false"):
 		return Bool(false)
 	case p.accept("timestamp"):
-		ts, err := ParseTime(p.stringLit(), r.timeCtx.Zone, r.precision)
+		ts, err := r.timeCtx.ParseTime(p.stringLit(), r.precision)
 		p.check(err)
 		return Value{Type: TypeTimestamp, Int: ts}
 	case p.is("now"), p.is("today"):

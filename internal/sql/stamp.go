@@ -8,7 +8,7 @@ import (
 
 // This file reads the timestamp of a row from text. It is the row's key, so two texts that become one
 // timestamp lose a row. That happens if the precision cuts off the digits in which they differ, and to
-// local times at a change of the clocks. repeated.go decides the latter.
+// local times at a change of the clocks. repeated.go has the rule for the latter.
 
 // A Stamp is the timestamp of a row, with what its text has left in doubt.
 type Stamp struct {
@@ -40,7 +40,7 @@ func (sp *stampParser) parse(s string, zone *time.Location, p Precision) (Stamp,
 	s = strings.TrimSpace(s)
 	t, local, ok := parseTime(s, zone)
 	if !ok {
-		ts, err := ParseTime(s, zone, p)
+		ts, err := parseAnyTime(s, zone, p)
 		return Stamp{Time: ts}, err
 	}
 
@@ -98,9 +98,8 @@ func (s Stamp) Explain(zone *time.Location, p Precision) string {
 	byNew := byOld.In(time.FixedZone("", offsetAt(byOld, zone)-int(s.ShiftSeconds)))
 	offsets := byOld.Format(offsetLayout) + " or " + byNew.Format(offsetLayout)
 	if s.ShiftSeconds < 0 {
-		return fmt.Sprintf("the time zone %s skips '%s': give all rows of this sender the offset of its clock, %s, "+
-			"because this row alone would replace another one", zone, byNew.Format(layout), offsets)
+		return fmt.Sprintf("the time zone %s skips '%s': add the offset %s; "+
+			"if a sender ignores the change, add it to all its rows, or one would replace another", zone, byNew.Format(layout), offsets)
 	}
-	return fmt.Sprintf("the time zone %s repeats '%s', and neither the other rows nor the clock tell which is meant: "+
-		"add the offset %s", zone, byOld.Format(layout), offsets)
+	return fmt.Sprintf("the time zone %s repeats '%s': add the offset %s", zone, byOld.Format(layout), offsets)
 }

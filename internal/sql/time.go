@@ -21,6 +21,7 @@ type TimeContext struct {
 	// FixedDays makes Add count every day as 24 hours. It applies to the fragments of a query, in which the
 	// coordinator has evaluated the other days. So leaders of any release agree with it on the time range.
 	FixedDays bool
+	Reading   Reading
 }
 
 // ParseTime parses s and returns a timestamp in precision p.
@@ -30,7 +31,14 @@ type TimeContext struct {
 // +08, +0800 or +08:00, also after a space. A time without an offset is interpreted in zone. Decimals
 // beyond the precision are truncated, and surrounding spaces are ignored. An integer of at least
 // minEpochDigits characters is taken as a timestamp in precision p.
+//
+// A local time that zone repeats or skips is an error. A date alone means the first instant of its day.
 func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
+	return TimeContext{Zone: zone}.ParseTime(s, p)
+}
+
+// parseAnyTime is like ParseTime, but reads a repeated or skipped time as time.Date does.
+func parseAnyTime(s string, zone *time.Location, p Precision) (int64, error) {
 	s = strings.TrimSpace(s)
 	t, _, ok := parseTime(s, zone)
 	if !ok {
@@ -234,7 +242,7 @@ func (tc TimeContext) Time(e Expr, p Precision) (int64, error) {
 		case TypeBigInt:
 			return e.Value.Int, nil
 		case TypeVarchar:
-			return ParseTime(e.Value.Text, tc.Zone, p)
+			return tc.For(e).ParseTime(e.Value.Text, p)
 		}
 	case *Call:
 		if len(e.Args) == 0 && e.Name == "now" {

@@ -28,6 +28,7 @@ type Session struct {
 	// NoViews hides all views. An alarm or a stream must not run another account's query with its own rights,
 	// even if a view has taken the name of its dropped table.
 	NoViews bool
+	Reading sql.Reading // of the local times in a query
 
 	// Login is the account as it was when the client's password or token was checked. It is nil for root on the
 	// Unix socket and for the host's own work, which need no password.

@@ -17,12 +17,13 @@ import (
 
 // Insert runs an INSERT that has not been read yet, and returns the number of rows stored. It
 // evaluates time expressions such as NOW with m. The caller must have reserved InsertCost bytes of
-// memory for the statement, and ctx must bound the wait for leaders. Insert calls newest only
-// for a table with a local time that occurs twice.
+// memory for the statement, and ctx must bound the wait for leaders.
 //
 // If only some tables were stored, the error is a *PartialError. If all rows were stored except
 // some whose time is ambiguous or too fine, it is a *DiscardError.
-func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, newest NewestTimes) (int64, error) {
+func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
+	m.Reading = sql.ReadLive
+	allLive := true   // kept across attempts, because a later one lacks the tables that are stored
 	consumed := false // an Insert can be read only once
 	sent := 0         // attempts that have reached the leaders
 	var lost discards
@@ -38,7 +39,7 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 		if err := w.readAll(ctx, s, q, m, work); err != nil {
 			return err
 		}
-		found, err := w.settleTimes(ctx, s, m, newest, work)
+		found, err := w.settleTimes(ctx, s, m, &allLive, work)
 		if err != nil {
 			return err
 		}

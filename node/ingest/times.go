@@ -3,13 +3,11 @@ package ingest
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -63,31 +61,36 @@ func (d *discards) add(dest *destination, table string, reason func() string) {
 	d.Add(table, reason)
 }
 
-// NewestTimes is an sql.History for any table. A table that does not exist has no rows.
-type NewestTimes func(ctx context.Context, s access.Session, table sql.TableName, from, to int64) ([]int64, error)
-
-// settleTimes decides the repeated local times in the batches, and removes the rows whose time stays
-// ambiguous. It counts these rows, and those that rounding will replace.
+// settleTimes gives the rows with repeated local times their live instants, or removes them from the batches. It
+// counts the removed rows, and those that rounding will replace.
 func (w *Writer) settleTimes(
-	ctx context.Context, s access.Session, m sql.TimeContext, newest NewestTimes, work *insertion,
+	ctx context.Context, s access.Session, m sql.TimeContext, allLive *bool, work *insertion,
 ) (lost discards, _ error) {
 	doubts := work.rows.Doubts()
 	if doubts == nil {
 		return lost, nil
 	}
+	destinationOf := func(b *batch) *destination {
+		return work.destination(s.DatabaseOf(work.tableRefs[b.refIndexes[0]].target.TableName))
+	}
+
+	// One late row shows that the statement is a backlog, whose rows of an hour ago only look live.
+	for n := 0; n < len(work.batches) && work.rows.HasShifts(); n++ {
+		b := &work.batches[n]
+		*allLive = *allLive && b.isLive(m, destinationOf(b).precision, doubts)
+	}
+
 	for n := range work.batches {
 		b := &work.batches[n]
-		dest := work.destination(s.DatabaseOf(work.tableRefs[b.refIndexes[0]].target.TableName))
+		dest := destinationOf(b)
 		if work.rows.HasShifts() {
-			readCtx := vnode.WithReadScope(ctx) // the tables of a batch share one read barrier
-			settle := func(table string, stamps []sql.Stamp) error {
-				return m.Settle(stamps, dest.precision, func(from, to int64) ([]int64, error) {
-					return newest(readCtx, s, sql.TableName{Database: dest.db.Name, Name: table}, from, to)
-				})
-			}
-			if err := b.settleShifts(work.rows.Memory, m.Zone, dest, doubts, &lost, settle); err != nil {
-				return lost, err
-			}
+			b.settleShifts(work.rows.Memory, doubts, func(table string, stamp sql.Stamp) (int64, bool) {
+				if ts, ok := m.LiveTime(stamp, dest.precision); ok && *allLive {
+					return ts, true
+				}
+				lost.add(dest, table, func() string { return stamp.Explain(m.Zone, dest.precision) })
+				return 0, false
+			})
 			for i := range b.tables {
 				if err := w.checkBackfill(ctx, s, dest, &work.tableRefs[b.refIndexes[i]], &b.tables[i]); err != nil {
 					return lost, err
@@ -100,53 +103,44 @@ func (w *Writer) settleTimes(
 	return lost, nil
 }
 
-// settleShifts gives each row of b its decided time, and cuts the other rows out of b.tables.
-func (b *batch) settleShifts(
-	memory *alloc.Allocator, zone *time.Location, dest *destination, doubts sql.Doubts, lost *discards,
-	settle func(table string, stamps []sql.Stamp) error,
-) error {
-	// Clauses with other columns may repeat the same times, which would look like a change of the clocks.
-	type sequence struct {
-		table string
-		rows  *sql.Rows
-	}
-	sequences := map[sequence][]sql.Stamp{}
+// isLive reports whether every repeated time in b is live.
+func (b *batch) isLive(m sql.TimeContext, p sql.Precision, doubts sql.Doubts) bool {
 	for _, t := range b.tables {
-		stamps := sequences[sequence{t.Table, t.Rows}]
 		for row := t.From; row < t.To; row++ {
-			stamps = alloc.Append(memory, stamps, doubts.Stamp(t.Rows, row))
-		}
-		alloc.Put(memory, sequences, sequence{t.Table, t.Rows}, stamps)
-	}
-	for key, stamps := range sequences {
-		if err := settle(key.table, stamps); err != nil {
-			return err
+			if stamp := doubts.Stamp(t.Rows, row); stamp.ShiftSeconds > 0 {
+				if _, ok := m.LiveTime(stamp, p); !ok {
+					return false
+				}
+			}
 		}
 	}
+	return true
+}
 
+// settleShifts calls settle for each row with a repeated or skipped time. It gives the row the resulting time, or
+// cuts it out of b.tables.
+func (b *batch) settleShifts(memory *alloc.Allocator, doubts sql.Doubts, settle func(table string, stamp sql.Stamp) (int64, bool)) {
 	var tables []op.TableRows
 	var refIndexes []int
 	for i, t := range b.tables {
-		key := sequence{t.Table, t.Rows}
-		stamps := sequences[key]
-		sequences[key] = stamps[t.To-t.From:]
 		continues := false
 		for row := t.From; row < t.To; row++ {
-			stamp := stamps[row-t.From]
-			if stamp.ShiftSeconds != 0 {
-				lost.add(dest, t.Table, func() string { return stamp.Explain(zone, dest.precision) })
-				continues = false
-				continue
+			if stamp := doubts.Stamp(t.Rows, row); stamp.ShiftSeconds != 0 {
+				ts, ok := settle(t.Table, stamp)
+				if !ok {
+					continues = false
+					continue
+				}
+				t.Rows.Timestamps[row] = ts
 			}
 			if !continues {
 				tables, refIndexes = alloc.Append(memory, tables, t), alloc.Append(memory, refIndexes, b.refIndexes[i])
 				tables[len(tables)-1].From, continues = row, true
 			}
-			t.Rows.Timestamps[row], tables[len(tables)-1].To = stamp.Time, row+1
+			tables[len(tables)-1].To = row + 1
 		}
 	}
 	b.tables, b.refIndexes = tables, refIndexes
-	return nil
 }
 
 // countReplaced counts the rows of b that lose a value to rounding.

@@ -118,6 +118,9 @@ func (e *Engine) compileDelete(
 		Cancelled:  exec.CancelCheck(ctx),
 		StrictText: true,
 	}
+	if !isNew {
+		env.Time.Reading = sql.ReadAsStored
+	}
 	table := &queryplan.Table{Name: q.Table, Schema: src.declaration()}
 	w, err := queryplan.Where(q.Where, env, table, isNew, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)

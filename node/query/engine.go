@@ -340,7 +340,7 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {
 	case *sql.Insert:
-		rows, err := e.writer.Insert(ctx, s, q, moment, e.NewestTimes)
+		rows, err := e.writer.Insert(ctx, s, q, moment)
 		return &Result{Affected: rows}, err
 	case *sql.Select, *sql.Explain, *sql.InsertSelect:
 		return e.runQuery(ctx, parsed, c)

@@ -35,10 +35,7 @@ func (s *selection) insertResult(ctx context.Context, q *sql.InsertSelect, resul
 		err, page = result.fill(ctx), result.page
 	}
 	result.Columns, result.Rows, result.Affected = nil, 0, w.written
-	if err == nil {
-		return w.reportDiscarded()
-	}
-	if w.written > 0 {
+	if err != nil && w.written > 0 {
 		coded := outcome.Coded(route.UnknownIfPartial(true, err))
 		coded.Text += fmt.Sprintf("; %d rows had already been inserted, and remain", w.written)
 		return coded
@@ -59,7 +56,6 @@ type resultWriter struct {
 	readsTarget bool // the only page has all rows
 	times       distinctTimes
 	written     int64
-	discarded   ingest.DiscardError
 }
 
 func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, result *Result) (*resultWriter, error) {
@@ -158,7 +154,7 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	m := w.env.Memory.Fork(ctx)
 	defer m.Release()
 
-	rows, err := w.timedRows(ctx, m, b)
+	rows, err := w.timedRows(m, b)
 	if err != nil || len(rows) == 0 {
 		return err
 	}
@@ -231,8 +227,8 @@ func (w *resultWriter) eachBatch(m *alloc.Allocator, b *exec.Batch, rows []timed
 	return nil
 }
 
-// timedRows returns the rows of b that are to be written.
-func (w *resultWriter) timedRows(ctx context.Context, m *alloc.Allocator, b *exec.Batch) ([]timedRow, error) {
+// timedRows returns the rows of b with their timestamps.
+func (w *resultWriter) timedRows(m *alloc.Allocator, b *exec.Batch) ([]timedRow, error) {
 	keys := &b.Columns[w.key]
 	rows := alloc.Make[timedRow](m, b.Rows)
 	for i := range rows {
@@ -245,44 +241,7 @@ func (w *resultWriter) timedRows(ctx context.Context, m *alloc.Allocator, b *exe
 		}
 		rows[i] = timedRow{i, v.Int}
 	}
-	if keys.Type.Storage() != sql.StoreBytes {
-		return rows, nil
-	}
-	return w.settleTimes(ctx, m, keys, rows)
-}
-
-// settleTimes applies the rules of INSERT ... VALUES to timestamps that are texts. It omits the rows that they discard.
-func (w *resultWriter) settleTimes(ctx context.Context, m *alloc.Allocator, texts *sql.Values, rows []timedRow) ([]timedRow, error) {
-	stamps := alloc.Make[sql.Stamp](m, len(rows))
-	for i := range stamps {
-		var err error
-		if stamps[i], err = sql.ParseStamp(texts.Value(i).Text, w.env.Time.Zone, w.precision); err != nil {
-			return nil, err
-		}
-	}
-	history := func(from, to int64) ([]int64, error) {
-		cpu.Release(ctx) // the query needs a slot of its own
-		return w.NewestTimes(ctx, w.session, w.table, from, to)
-	}
-	if err := w.env.Time.Settle(stamps, w.precision, history); err != nil {
-		return nil, err
-	}
-
-	rows = rows[:0]
-	for i, stamp := range stamps {
-		if stamp.ShiftSeconds != 0 {
-			w.discarded.Add(w.table.Name, func() string { return stamp.Explain(w.env.Time.Zone, w.precision) })
-		} else {
-			rows = append(rows, timedRow{i, stamp.Time})
-		}
-	}
 	return rows, nil
-}
-
-// reportDiscarded returns nil unless the statement has discarded rows.
-func (w *resultWriter) reportDiscarded() error {
-	w.discarded.Stored = w.written
-	return w.writer.Report(w.session, w.table.Database, w.discarded)
 }
 
 // maxNumberTextBytes is long enough for any number as text.

@@ -240,6 +240,7 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 		return p, causeOr(ctx, err)
 	}
 	env.Precision, env.Time.FixedDays = v.Precision(), true
+	env.Time.Reading = sql.ReadAsStored // the coordinator has accepted the constants
 	return RetryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
 }
 

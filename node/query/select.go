@@ -97,8 +97,8 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 	err := s.running.compute(ctx, func(ctx context.Context) error {
 		result.memory = alloc.From(ctx, share)
 		s.env = expr.Env{
-			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
-			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
+			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone, Reading: session.Reading},
+			User: session.User, Database: session.Database, Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(outcome.OfRead(err), text)

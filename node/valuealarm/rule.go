@@ -29,6 +29,7 @@ const (
 // A rule is a compiled alarm. It belongs to one reader.
 type rule struct {
 	alarm        meta.Alarm
+	localTimes   sql.Reading
 	timing       timing
 	reader       *reader
 	watchedSince instant // rows that were stored before this time give only the present state; see times.go
@@ -57,12 +58,12 @@ func (r *reader) compile(a meta.Alarm) (*rule, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.compileStatement(a, q)
+	return r.compileStatement(a, q, sql.ReadAsStored)
 }
 
 // compileStatement is like compile, with q in place of the text of a.
-func (r *reader) compileStatement(a meta.Alarm, q *sql.CreateAlarm) (_ *rule, err error) {
-	u := &rule{alarm: a, reader: r, condition: q.When, timed: -1}
+func (r *reader) compileStatement(a meta.Alarm, q *sql.CreateAlarm, localTimes sql.Reading) (_ *rule, err error) {
+	u := &rule{alarm: a, reader: r, condition: q.When, timed: -1, localTimes: localTimes}
 	u.timing = timing{delay: q.For, silent: q.When == nil, appliesFrom: instantOf(a.Created)}
 	if a.Replaced {
 		u.timing.appliesFrom = storedAt(a)
@@ -121,7 +122,7 @@ func scopeOf(condition sql.Expr, schema route.Schema) sql.Expr {
 
 func (u *rule) env() *expr.Env {
 	r := u.reader
-	return &expr.Env{Time: sql.TimeContext{Zone: r.service.Zone}, Precision: r.table.precision, Memory: r.memory}
+	return &expr.Env{Time: sql.TimeContext{Zone: r.service.Zone, Reading: u.localTimes}, Precision: r.table.precision, Memory: r.memory}
 }
 
 func (u *rule) compileCondition(e sql.Expr) (*expr.Expr, error) {

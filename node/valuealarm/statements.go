@@ -125,7 +125,11 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 
 	ended = route.NewPart(varchar("ignored_series", textBytes), timeColumn("last_row"))
 	err = s.withReader(ctx, t, func(r *reader) error {
-		u, err := r.compileStatement(a, written) // compile would accept a date without quotes
+		localTimes := sql.ReadStrictly
+		if a.Restored {
+			localTimes = sql.ReadAsStored
+		}
+		u, err := r.compileStatement(a, written, localTimes) // compile would accept a date without quotes
 		if err != nil {
 			return err
 		}

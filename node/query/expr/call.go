@@ -245,7 +245,7 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 	}
 	bound.input = cmp.Or(bound.input, e)
 	if p.class == timeClass && isText(x.Column.Type) {
-		x = c.strict(timestampType, []*Expr{x}, func(v []sql.Value) sql.Value { return c.textToTime(v[0].Text) })
+		return c.readTimes(e, timestampType, []*Expr{x}, firstText)
 	}
 	return x, nil
 }

@@ -270,6 +270,9 @@ func compileCast(c *call) (*Expr, error) {
 		if err := CheckQuotedDate(c.source.Args[0]); err != nil {
 			return nil, err
 		}
+		if x := c.args[0]; x.isConstant && isText(from) && !isInteger(x.value.Text) {
+			return c.readTimes(c.source, to, c.args, firstText)
+		}
 	}
 	if n, ok := ExactInteger(c.source.Args[0], to.Type); ok {
 		return c.cast(c.literal(n), to), nil
@@ -277,4 +280,9 @@ func compileCast(c *call) (*Expr, error) {
 	result := c.cast(c.args[0], to)
 	result.floatBound = 0 // an explicit CAST accepts rounding
 	return result, nil
+}
+
+func isInteger(s string) bool {
+	_, err := strconv.ParseInt(s, 10, 64)
+	return err == nil
 }

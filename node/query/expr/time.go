@@ -1,6 +1,7 @@
 package expr
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,28 @@ func (env *Env) textToTime(s string) sql.Value {
 	}
 	return timestamp(ts)
 }
+
+// readTimes returns a node that reads a time from the text that textOf makes of args, which were compiled from e.
+// A text that is no time gives NULL. So does a local time that occurs twice or never, but as a constant it is an error.
+func (env *Env) readTimes(e sql.Expr, column sql.Column, args []*Expr, textOf func([]sql.Value) string) (*Expr, error) {
+	if slices.ContainsFunc(args, func(x *Expr) bool { return !x.isConstant }) {
+		return env.strict(column, args, func(v []sql.Value) sql.Value { return env.textToTime(textOf(v)) }), nil
+	}
+
+	var refusal error
+	result := env.strict(column, args, func(v []sql.Value) sql.Value {
+		s := textOf(v)
+		if _, err := sql.ParseStamp(s, env.Time.Zone, env.Precision); err != nil {
+			return sql.Value{}
+		}
+		var ts int64
+		ts, refusal = env.Time.For(e).ParseTime(s, env.Precision)
+		return timestamp(ts)
+	})
+	return result, refusal
+}
+
+func firstText(v []sql.Value) string { return v[0].Text }
 
 // compileShift compiles e, which is base plus or minus d. A literal base is converted to a timestamp.
 func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*Expr, error) {
@@ -132,7 +155,7 @@ func compileToUnixTimestamp(c *call) (*Expr, error) {
 	if c.option(1, 0) == 1 {
 		column = timestampType
 	}
-	return c.apply(column, func(v []sql.Value) sql.Value { return c.textToTime(v[0].Text) })
+	return c.readTimes(c.source, column, c.args, firstText)
 }
 
 func compileDate(c *call) (*Expr, error) {

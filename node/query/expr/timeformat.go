@@ -162,12 +162,12 @@ func (p *timePattern) read(s string) (n int, rest string, ok bool) {
 }
 
 func compileToTimestamp(c *call) (*Expr, error) {
-	return c.apply(timestampType, func(v []sql.Value) sql.Value {
+	return c.readTimes(c.source, timestampType, c.args, func(v []sql.Value) string {
 		fields, ok := readTimeFields(v[0].Text, v[1].Text)
 		if !ok {
-			return sql.Value{}
+			return ""
 		}
-		return c.fieldsToTime(fields)
+		return formatTimeFields(fields)
 	})
 }
 
@@ -200,12 +200,13 @@ func readTimeFields(s, format string) (fields [fieldCount]int, ok bool) {
 	return fields, ok
 }
 
-// fieldsToTime returns the timestamp for the fields, or NULL if one is out of range.
-func (env *Env) fieldsToTime(f [fieldCount]int) sql.Value {
+// formatTimeFields returns the fields as a text for sql.ParseTime, which rejects it if one is out of range.
+// Midnight becomes a date alone, which is the start of its day in every zone.
+func formatTimeFields(f [fieldCount]int) string {
 	hour := cmp.Or(f[fieldHour12], f[fieldHour])
 	if f[fieldMeridiem] != 0 || f[fieldHour12] != 0 {
 		if hour < 1 || hour > 12 {
-			return sql.Value{}
+			return ""
 		}
 		hour = hour%12 + 12*int(bit(f[fieldMeridiem] == 2))
 	}
@@ -214,14 +215,14 @@ func (env *Env) fieldsToTime(f [fieldCount]int) sql.Value {
 		t := time.Date(f[fieldYear], time.January, f[fieldYearDay], 0, 0, 0, 0, time.UTC)
 		f[fieldMonth], f[fieldDay] = int(t.Month()), t.Day()
 		if t.Year() != f[fieldYear] {
-			return sql.Value{}
+			return ""
 		}
 	}
 
 	s := fmt.Sprintf("%04d-%d-%d %d:%d:%d.%09d", f[fieldYear], f[fieldMonth], f[fieldDay],
 		hour, f[fieldMinute], f[fieldSecond], f[fieldMilli]+f[fieldMicro]+f[fieldNano])
 	if f[fieldZoneHours] != noZone {
-		s += fmt.Sprintf("%+03d00", f[fieldZoneHours])
+		return s + fmt.Sprintf("%+03d00", f[fieldZoneHours])
 	}
-	return env.textToTime(s)
+	return strings.TrimSuffix(s, " 0:0:0.000000000")
 }

@@ -117,3 +117,25 @@ func TestFailedCorrectionChangesNothing(t *testing.T) {
 		c.CheckCells("SELECT COUNT(*), SUM(v) FROM d.t", fmt.Sprint(rows+1, 101*rows+20001))
 	})
 }
+
+func TestLiveRowsInTheRepeatedHour(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		night := time.Date(time.Now().Year()+1, time.October, 31, 1, 25, 0, 0, time.UTC)
+		night = night.AddDate(0, 0, -int(night.Weekday())) // 02:25 in winter time
+		time.Sleep(time.Until(night))
+		dated := strings.NewReplacer("DAY", night.Format(time.DateOnly)).Replace
+
+		c := testhost.Start(t, "timezone Europe/Berlin")
+		c.Exec("CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.st (ts TIMESTAMP, n INT, seen TIMESTAMP) TAGS (k INT)",
+			"CREATE TABLE d.a USING d.st TAGS (1) d.b USING d.st TAGS (2)")
+
+		// A row an hour before does not make this one a backlog.
+		c.Exec(dated("INSERT INTO d.a VALUES ('DAY 02:21+02:00', 1, NULL)"), dated("INSERT INTO d.a VALUES ('DAY 02:25', 2, 'DAY 02:24')"))
+		c.CheckCells(dated("SELECT n FROM d.a WHERE ts = 'DAY 02:25+01:00' AND seen = ts - 1m"), "2")
+
+		testhost.CheckRejected(t, c.Client, dated("INSERT INTO d.a (ts, n) VALUES ('DAY 02:26', 3) "+
+			"d.b (ts, n) VALUES ('DAY 01:59', 4) ('DAY 02:01', 5)"), errcode.Value, "rows discarded: 2, rows stored: 1")
+		testhost.CheckRejected(t, c.Client, dated("DELETE FROM d.st WHERE ts < 'DAY 02:20'"), errcode.OutOfRange, "+02:00 or +01:00")
+		c.CheckCells("SELECT SUM(n) FROM d.st", "7")
+	})
+}

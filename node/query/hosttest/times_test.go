@@ -14,7 +14,7 @@ import (
 )
 
 // The writer sends its local time every ten minutes, and repeats each statement a minute later. It is
-// offline for some rows, which it then sends in one statement.
+// offline for one row, which it then sends with the next.
 func TestWriterOfLocalTimesLosesNoRow(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		h := startHost(t)
@@ -25,7 +25,7 @@ func TestWriterOfLocalTimesLosesNoRow(t *testing.T) {
 		first := time.Date(2020, 10, 24, 23, 30, 0, 0, time.UTC).In(zone) // 01:30; row 9 is the first in winter time
 		const rows, period = 19, 10 * time.Minute
 
-		for table, outage := range map[string][2]int{"live": {}, "early": {1, 7}, "across": {5, 12}, "late": {10, 16}, "all_night": {0, 18}} {
+		for table, outage := range map[string][2]int{"live": {}, "early": {3, 4}, "across": {8, 9}, "late": {13, 14}} {
 			run(t, h.engine, "CREATE TABLE "+table+" (ts TIMESTAMP, n INT)")
 			var values string
 			var want []string
@@ -40,7 +40,7 @@ func TestWriterOfLocalTimesLosesNoRow(t *testing.T) {
 					q, err := sql.Parse("INSERT INTO " + table + " VALUES" + values)
 					if err == nil {
 						moment := sql.TimeContext{Now: sent, Zone: zone}
-						_, err = h.Services(0).Writer.Insert(t.Context(), root, q.(*sql.Insert), moment, h.gateway.NewestTimes)
+						_, err = h.Services(0).Writer.Insert(t.Context(), root, q.(*sql.Insert), moment)
 					}
 					if err != nil {
 						t.Fatalf("%s at %v: %v", values, sent, err)

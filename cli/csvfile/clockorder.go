@@ -1,6 +1,10 @@
-package sql
+package csvfile
 
-import "time"
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
 
 // When daylight saving time ends, an hour of local times occurs twice. This file tells the two hours
 // apart by the order of a table's rows:
@@ -14,23 +18,25 @@ import "time"
 // changeMargin is the distance from a clock change within which rows show the order.
 const changeMargin = 3 * time.Hour
 
-// A ClockChange is an instant at which the clocks go back. Its fields are in the precision of the database.
-type ClockChange struct{ At, Shift int64 }
+// A clockChange is an instant at which the clocks go back. Its fields are in the precision of the database.
+type clockChange struct{ At, Shift int64 }
 
-// ChangeNear returns the change of zone whose order a row at ts helps to show, or false if there is none.
-func ChangeNear(ts int64, zone *time.Location, p Precision) (ClockChange, bool) {
+// changeNear returns the change of zone whose order a row at ts helps to show, or false if there is none.
+func changeNear(ts int64, zone *time.Location, p sql.Precision) (clockChange, bool) {
 	at := p.Time(ts).In(zone)
 	early := at.Add(-changeMargin)
-	shift := offsetAt(early, zone) - offsetAt(at.Add(changeMargin), zone)
+	_, before := early.Zone()
+	_, after := at.Add(changeMargin).Zone()
+	shift := before - after
 	if shift <= 0 {
-		return ClockChange{}, false
+		return clockChange{}, false
 	}
 	_, change := early.ZoneBounds()
-	return ClockChange{At: p.Of(change), Shift: int64(shift) * int64(time.Second/p.Unit())}, true
+	return clockChange{At: p.Of(change), Shift: int64(shift) * int64(time.Second/p.Unit())}, true
 }
 
-// A ClockOrder describes the order of one table's rows near one ClockChange. The zero value has no rows.
-type ClockOrder struct {
+// A clockOrder describes the order of one table's rows near one clockChange. The zero value has no rows.
+type clockOrder struct {
 	lastTime      int64
 	started       bool
 	lastRepeated  bool
@@ -53,7 +59,7 @@ func (s steps) fitOneTurn() bool {
 }
 
 // Add appends a row. Row numbers must be positive and ascend. For a repeated time, ts is the earlier instant.
-func (o *ClockOrder) Add(c ClockChange, row, ts int64, repeated bool) {
+func (o *clockOrder) Add(c clockChange, row, ts int64, repeated bool) {
 	if o.started {
 		if (ts-o.lastTime)%c.Shift != 0 {
 			o.irregular = true
@@ -74,14 +80,14 @@ func (o *ClockOrder) Add(c ClockChange, row, ts int64, repeated bool) {
 
 // IsLater reports whether a row with a repeated time means the later instant. known is false if the order
 // does not show where the clocks went back.
-func (o *ClockOrder) IsLater(row int64) (later, known bool) {
+func (o *clockOrder) IsLater(row int64) (later, known bool) {
 	turn, ascending := o.turn()
 	afterTurn := row >= turn
 	return afterTurn == ascending, turn != 0
 }
 
 // turn returns the first row after the turn, or zero if the order does not show it.
-func (o *ClockOrder) turn() (row int64, ascending bool) {
+func (o *clockOrder) turn() (row int64, ascending bool) {
 	ascending = o.down.fitOneTurn()
 	descending := o.up.fitOneTurn()
 	hourly := !o.irregular && o.tie.count == 1 // the turn is a step of zero
