@@ -211,7 +211,7 @@ func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) 
 	}
 	switch {
 	case c.Type == TypeBool:
-		return Bool(n.Int != 0 || n.Float != 0), nil
+		return coerceBool(n, v, c)
 	case c.Type.Integer():
 		return coerceInt(n, v, c)
 	}
@@ -262,6 +262,15 @@ func numeric(v constant, c *Column) (Value, error) {
 		return Value{}, mismatch(v, c)
 	}
 	return parseNumber(t, minus)
+}
+
+// coerceBool accepts the numbers 0 and 1.
+func coerceBool(n Value, v constant, c *Column) (Value, error) {
+	f := float64(n.Int) + n.Float // only one of them is set
+	if f != 0 && f != 1 {
+		return Value{}, errorf(errcode.OutOfRange, "Value out of range: %s does not fit into %s, which takes 0 and 1", v, c.Declaration())
+	}
+	return Bool(f == 1), nil
 }
 
 // coerceInt converts the number n to the integer type of c, rounding any fraction. v is the original

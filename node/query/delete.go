@@ -109,7 +109,7 @@ func (e *Engine) compileDelete(
 		return op.Delete{}, err
 	}
 
-	// Without StrictText, "site = 0" would match every site that does not start with a number.
+	// Without StrictText, "site = 7" would match the sites '7', '07' and '7.0'.
 	env := &expr.Env{
 		Time:       r.Time,
 		Precision:  src.Vnode.Precision(),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -257,6 +258,9 @@ func (w *resultWriter) convert(v sql.Value, to sql.Column) (sql.Value, error) {
 		v.Type = sql.TypeVarchar
 	case to.Type.Storage() == sql.StoreBytes:
 		v = expr.Convert(&w.env, v, varchar("", maxNumberTextBytes))
+	case v.Type.Storage() == sql.StoreFloats && to.Type.Integer() && math.Abs(v.Float) >= 1<<53:
+		return v, &sql.Error{Code: errcode.Value, Text: fmt.Sprintf("Value out of range: the %s %.0f may have lost its last digits: "+
+			"write CAST(... AS %s) around it, which keeps a sum of integers exact (%s)", v.Type, v.Float, to.Type, to.Name)}
 	case v.Type.Storage() == sql.StoreFloats:
 		v.Type = sql.TypeDouble
 	case v.Type != sql.TypeUBigInt || v.Int >= 0:

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file converts values between types. Unlike INSERT, a conversion never fails: as in TDengine,
-// an integer wraps around and a text is truncated.
+// This file converts values between types. A conversion keeps the value, or gives NULL. It may only drop
+// the fraction for an integer, and round to the nearest float.
 
 // maxNumberChars is the length of the longest number that Convert prints.
 const maxNumberChars = 32
@@ -29,83 +29,68 @@ func Convert(env *Env, v sql.Value, to sql.Column) sql.Value {
 	case v.IsNull() || to.Type.Storage() == sql.StoreNone || to.Type == sql.TypeJSON && v.Type != to.Type:
 		return sql.Value{}
 	case isBytes(to.Type):
-		return sql.Value{Type: to.Type, Text: truncateText(formatValue(v), to)}
+		return fitText(formatValue(v), to)
 	case isBytes(v.Type) && to.Type == sql.TypeTimestamp:
 		if ts, err := strconv.ParseInt(v.Text, 10, 64); err == nil {
 			return timestamp(ts)
 		}
 		return env.textToTime(v.Text)
-	case isBytes(v.Type) && to.Type == sql.TypeBool && strings.EqualFold(v.Text, "true"):
-		return sql.Bool(true)
-	case isBytes(v.Type):
-		v = leadingNumber(v.Text)
+	case isBytes(v.Type) && to.Type == sql.TypeBool && (strings.EqualFold(v.Text, "true") || strings.EqualFold(v.Text, "false")):
+		return sql.Bool(len(v.Text) == len("true"))
 	}
-	return convertNumber(v, to.Type)
+	return convertNumber(asNumber(v), to.Type)
 }
 
 func convertNumber(v sql.Value, to sql.Type) sql.Value {
-	switch to {
-	case sql.TypeBool:
-		return sql.Bool(asFloat(v) != 0)
-	case sql.TypeDouble:
-		return double(asFloat(v))
-	case sql.TypeFloat:
-		if f := float64(float32(asFloat(v))); isFinite(f) {
+	switch f := asFloat(v); {
+	case v.IsNull():
+	case to == sql.TypeDouble:
+		return double(f)
+	case to == sql.TypeFloat:
+		if f := float64(float32(f)); isFinite(f) {
 			return sql.Value{Type: to, Float: f}
 		}
+	case to == sql.TypeBool:
+		if f == 0 || f == 1 {
+			return sql.Bool(f == 1)
+		}
+	default:
+		n := widen(v.Int, signMask(v.Type))
+		if isFloat(v.Type) {
+			n = truncate(f)
+		}
+		if n.fits(to) {
+			return sql.Value{Type: to, Int: n.low}
+		}
+	}
+	return sql.Value{}
+}
+
+var numberSyntax = regexp.MustCompile(`^[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?$`)
+
+// asNumber returns v, or the decimal number that it spells if it is a text. Any other text gives NULL.
+// Unlike a cast to DOUBLE, it keeps large integers exact.
+func asNumber(v sql.Value) sql.Value {
+	if !isBytes(v.Type) {
+		return v
+	}
+	s := strings.TrimSpace(v.Text)
+	if !numberSyntax.MatchString(s) {
 		return sql.Value{}
 	}
-	return sql.Value{Type: to, Int: lowBits(wrapInt(v), 64-8*to.Width(), isUnsigned(to))}
-}
-
-// lowBits wraps n around to a narrower integer type.
-func lowBits(n int64, unusedBits int, unsigned bool) int64 {
-	if unsigned {
-		return int64(uint64(n) << unusedBits >> unusedBits)
-	}
-	return n << unusedBits >> unusedBits
-}
-
-// wrapInt returns the integer part of a number, modulo 2^64.
-func wrapInt(v sql.Value) int64 {
-	if isFloat(v.Type) {
-		return wrapFloat(v.Float)
-	}
-	return v.Int
-}
-
-// wrapFloat is wrapInt for a float. One outside both 64-bit ranges saturates, because Go's conversion
-// would depend on the processor.
-func wrapFloat(f float64) int64 {
-	switch {
-	case f >= 1<<64:
-		return math.MaxInt64
-	case f >= 1<<63:
-		return int64(uint64(f))
-	case f > -1<<63:
-		return int64(f)
-	}
-	return math.MinInt64
-}
-
-var numberPrefix = regexp.MustCompile(`^[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?`)
-
-// leadingNumber returns the number at the start of s, or 0 if there is none.
-func leadingNumber(s string) sql.Value {
-	s = numberPrefix.FindString(strings.TrimSpace(s))
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		return integer(n)
 	}
-	if n, err := strconv.ParseUint(strings.TrimPrefix(s, "+"), 10, 64); err == nil {
-		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}
+	f, err := strconv.ParseFloat(s, 64)
+	if err != nil {
+		return sql.Value{}
 	}
-	f, _ := strconv.ParseFloat(s, 64) // on error, zero or an infinity
 	if isLarge(double(f)) {
 		if n, ok := wholeNumber(&sql.Literal{Value: text(s)}); ok {
 			return n
 		}
 	}
-	return double(max(-math.MaxFloat64, min(f, math.MaxFloat64)))
+	return double(f)
 }
 
 // formatValue returns v as a text. A float has its shortest decimal form.
@@ -121,14 +106,12 @@ func formatValue(v sql.Value) string {
 	return strconv.FormatFloat(v.Float, 'f', -1, 8*v.Type.Width())
 }
 
-func truncateText(s string, to sql.Column) string {
-	switch to.Type {
-	case sql.TypeNChar:
-		return s[:charOffset(s, to.Length)]
-	case sql.TypeVarchar:
-		return sql.Truncate(s, to.Length)
+// fitText returns NULL if s is too long.
+func fitText(s string, to sql.Column) sql.Value {
+	if len(s) > textBytes(to) || to.Type == sql.TypeNChar && charOffset(s, to.Length) < len(s) {
+		return sql.Value{}
 	}
-	return s[:min(len(s), textBytes(to))]
+	return sql.Value{Type: to.Type, Text: s}
 }
 
 // CommonType returns a type that holds the values of both a and b, with the name of a. A text and a
@@ -226,18 +209,20 @@ func (env *Env) cast(x *Expr, to sql.Column) *Expr {
 
 // castToInteger is cast from a number to an integer.
 func (env *Env) castToInteger(x *Expr, to sql.Column) *Expr {
-	return env.node(to, []*Expr{x}, func(out *sql.Values, b *Batch) {
-		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
-		copy(dst, v.Ints)
-		for i, f := range v.Floats {
-			dst[i] = wrapFloat(f)
-		}
-		unusedBits, unsigned := 64-8*to.Type.Width(), isUnsigned(to.Type)
-		for i, n := range dst {
-			dst[i] = lowBits(n, unusedBits, unsigned)
+	var exact []int128
+	result := env.node(to, []*Expr{x}, func(out *sql.Values, b *Batch) {
+		exact = exact[:0]
+		v := x.loadIntegers(alloc.Extend(out.Memory, &exact, b.Rows), b)
+		dst := alloc.Extend(out.Memory, &out.Ints, b.Rows)
+		for i, n := range exact {
+			if dst[i] = n.low; !n.fits(to.Type) {
+				setNull(out, i)
+			}
 		}
 		copyNulls(out, v)
 	})
+	result.rowBytes += int(alloc.Size[int128](2)) // as in bufferBytes
+	return result
 }
 
 // floats returns the number x in a form that is stored as float64.

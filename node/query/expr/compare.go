@@ -77,10 +77,16 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	switch a, b := x.Column.Type, y.Column.Type; {
 	case isBytes(a) != isBytes(b): // the minimum and maximum of texts do not bound their numbers
 		return env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value {
-			return sql.Bool(want.has(Compare(asNumber(v[0]), asNumber(v[1]))))
+			left, right := asNumber(v[0]), asNumber(v[1])
+			if left.IsNull() || right.IsNull() {
+				return sql.Value{}
+			}
+			return sql.Bool(want.has(Compare(left, right)))
 		})
 	case isBytes(a):
 		result = env.compareTexts(want, x, y)
+	case (x.hidesDigits() || y.hidesDigits()) && x.isWhole() && y.isWhole(): // rounding keeps the sign of the difference
+		return compareNumbers(env, want, env.exactArithmetic(sql.OpSub, x, y), env.literal(double(0)), 0.0)
 	case isFloat(a) || isFloat(b):
 		bound, _ := Number(y.value)
 		result = compareNumbers(env, want, env.floats(x), env.floats(y), bound)
@@ -102,14 +108,6 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 		})
 	}
 	return result
-}
-
-// asNumber converts a text to a number. Unlike a cast to DOUBLE, it keeps large integers exact.
-func asNumber(v sql.Value) sql.Value {
-	if isBytes(v.Type) {
-		return leadingNumber(v.Text)
-	}
-	return v
 }
 
 // rangeFilter returns a filter that tests the minimum and maximum of the input column x.
@@ -202,6 +200,9 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 		l = &sql.Literal{Value: x.value}
 		if env.StrictText && other.Storage() == sql.StoreInts && math.Abs(x.value.Float) >= 1<<53 {
 			return nil, invalid(e, errcode.ValueType, "arithmetic is not exact above 2^53: write the integer itself")
+		}
+		if x.hidesDigits() {
+			return x, nil
 		}
 	}
 	v, err := env.Time.Comparand(l, other, env.Precision)

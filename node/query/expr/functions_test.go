@@ -41,10 +41,10 @@ TRUNCATE(f, 2) => 2.4 2.7 -0 0 NULL -0.29
 LOG(0) => NULL
 RAND(1) = RAND(1) => true true true true true true
 HYPERLOGLOG(RAND(1)) => 6
-CAST(300 AS TINYINT) => 44
-CAST(' -12.7x' AS INT) => -12
-CAST('水位计' AS NCHAR(2)) => '水位'
-CAST(f AS VARCHAR(3)) => '2.4' '2.7' '-0' '0' NULL '-0.'
+CAST(300 AS TINYINT) => NULL
+CAST(' -12.7 ' AS INT) => -12
+CAST('水位计' AS NCHAR(2)) => NULL
+CAST(f AS VARCHAR(3)) => '2.4' '2.7' '-0' '0' NULL NULL
 REPEAT('ab', 1e18) => NULL
 REPLACE(REPEAT('a', 60000), 'a', REPEAT('b', 60000)) IS NULL => true true true true true true
 SUBSTRING_INDEX('a.b.c', '.', -2) => 'b.c'

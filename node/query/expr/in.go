@@ -30,7 +30,8 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 		}
 
 		_, isLiteral := item.(*sql.Literal)
-		if y.isConstant && (y.isNull() || isBytes(y.Column.Type) || !isBytes(x.Column.Type) || isLiteral && c.convertsText(x)) {
+		inSet := y.isConstant && !y.hidesDigits() && (!x.hidesDigits() || !isLarge(asNumber(y.value)))
+		if inSet && (y.isNull() || isBytes(y.Column.Type) || !isBytes(x.Column.Type) || isLiteral && c.convertsText(x)) {
 			if y, err = c.convertOperand(item, y, x.Column.Type); err != nil {
 				return nil, err
 			}
@@ -77,7 +78,7 @@ func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 				found = set.has(v, i)
 			}
 			out.Ints[i] = bit(found)
-			if !found && set.null {
+			if !found && (set.null || set.hasNumbers() && isBytes(v.Type) && asNumber(v.Value(i)).IsNull()) {
 				out.SetNull(i)
 			}
 		}
@@ -141,14 +142,18 @@ func (s *valueSet) add(v sql.Value) {
 // has reports whether a value of v is in the set.
 func (s *valueSet) has(v *sql.Values, row int) bool {
 	if isBytes(v.Type) {
-		hasNumbers := s.low <= s.high
-		return s.texts[string(v.Bytes(row))] || hasNumbers && s.hasNumber(asNumber(v.Value(row)))
+		return s.texts[string(v.Bytes(row))] || s.hasNumbers() && s.hasNumber(asNumber(v.Value(row)))
 	}
 	f := floatAt(v, row)
 	return f >= s.low && f <= s.high && s.hasNumber(v.Value(row))
 }
 
+func (s *valueSet) hasNumbers() bool { return s.low <= s.high }
+
 func (s *valueSet) hasNumber(v sql.Value) bool {
+	if v.IsNull() {
+		return false
+	}
 	if isFloat(v.Type) {
 		return s.floats[v.Float] || s.rounded[v.Float]
 	}

@@ -23,6 +23,25 @@ func widen(n, signMask int64) int128 { return int128{n >> 63 & signMask, n} }
 
 func (x int128) fitsInt64() bool { return x.high == x.low>>63 }
 
+// fits reports whether x is a value of t, an integer type or TIMESTAMP.
+func (x int128) fits(t sql.Type) bool {
+	if t == sql.TypeUBigInt {
+		return x.high == 0
+	}
+	return x.fitsInt64() && t.HoldsInt(x.low)
+}
+
+// truncate returns the integer part of f. If neither 64-bit type holds that, it returns some such integer.
+func truncate(f float64) int128 {
+	switch {
+	case f >= -1<<63 && f < 1<<63:
+		return widen(int64(f), -1)
+	case f >= 0 && f < 1<<64:
+		return widen(int64(uint64(f)), 0)
+	}
+	return int128{high: 1}
+}
+
 func (x int128) plus(y int128) int128 {
 	low, carry := bits.Add64(uint64(x.low), uint64(y.low), 0)
 	high, _ := bits.Add64(uint64(x.high), uint64(y.high), carry)
@@ -91,7 +110,10 @@ func (x *Expr) isWhole() bool {
 	return x.isConstant && isFloat(x.Column.Type) && f == math.Trunc(f) && math.Abs(f) < 1<<63
 }
 
-// loadIntegers evaluates x, which is whole, and fills dst with its exact values. It returns the result of Eval.
+// hidesDigits reports whether x is a DOUBLE whose exact integers may differ from it.
+func (x *Expr) hidesDigits() bool { return x.unrounded != nil && isLarge(double(x.bound())) }
+
+// loadIntegers evaluates the number x, and fills dst with the exact integer part of each value. It returns the result of Eval.
 func (x *Expr) loadIntegers(dst []int128, b *Batch) *sql.Values {
 	v := x.Eval(b)
 	switch {
@@ -103,7 +125,7 @@ func (x *Expr) loadIntegers(dst []int128, b *Batch) *sql.Values {
 		copy(dst, *x.unrounded)
 	case isFloat(x.Column.Type):
 		for i, f := range v.Floats {
-			dst[i] = widen(int64(f), -1)
+			dst[i] = truncate(f)
 		}
 	default:
 		mask := signMask(x.Column.Type)

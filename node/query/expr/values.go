@@ -103,7 +103,7 @@ func copyAsFloats(dst []float64, v *sql.Values, from int) {
 // asCount converts a number to a count or a position. It saturates far beyond the length of any text.
 func asCount(v sql.Value) int {
 	const limit = 1 << 29
-	return int(max(-limit, min(wrapInt(double(min(asFloat(v), limit))), limit)))
+	return int(truncate(max(-limit, min(asFloat(v), limit))).low)
 }
 
 // maxJSONBytes is the limit of a JSON tag, which has no declared length.
@@ -289,5 +289,5 @@ func appendJSONKey(dst, raw []byte) []byte {
 		return appendIntKey(appendFloatKey(dst, v.Float), 0)
 	}
 	rounded := asFloat(v) // the rounding error distinguishes large integers
-	return appendIntKey(appendFloatKey(dst, rounded), v.Int-wrapInt(double(rounded)))
+	return appendIntKey(appendFloatKey(dst, rounded), v.Int-truncate(rounded).low)
 }
