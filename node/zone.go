@@ -8,6 +8,7 @@ import (
 	_ "time/tzdata" // statements name a time zone, and this machine may have no zone database
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 )
 
 // This file resolves the host's time zone at startup, from the setting timezone or else from the
@@ -18,7 +19,7 @@ func Zone(c conf.Config) (*time.Location, error) {
 	if c.Timezone == "" {
 		return machineZone("/etc/localtime"), nil
 	}
-	zone, err := time.LoadLocation(c.Timezone)
+	zone, err := timezone.Load(c.Timezone)
 	if err != nil {
 		return nil, fmt.Errorf("unknown timezone %s (expected a name such as Europe/Berlin): %w", c.Timezone, err)
 	}
@@ -41,7 +42,7 @@ func machineZone(link string) *time.Location {
 		return time.UTC
 	}
 	if name, err := conf.ZoneName(strings.TrimPrefix(name, ":")); err == nil {
-		if zone, err := time.LoadLocation(name); err == nil {
+		if zone, err := timezone.Load(name); err == nil {
 			return zone
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -45,14 +46,14 @@ func (j *Job) fetchDatabase(ctx context.Context) (db database, err error) {
 	if minutes := create.Options.KeepMinutes[2]; minutes <= maxMinutes {
 		db.oldest = db.now.Add(-time.Duration(minutes) * time.Minute)
 	}
-	db.zone, err = j.fetchZone(ctx)
+	db.zone, err = ClusterZone(ctx, j.Client)
 	return db, err
 }
 
-// fetchZone returns the cluster's time zone, or its present offset if this machine does not know the zone.
+// ClusterZone returns the cluster's time zone, or its present offset if this machine does not know the zone.
 // The name of the result is a valid --timezone.
-func (j *Job) fetchZone(ctx context.Context) (*time.Location, error) {
-	rows, err := j.Client.Query(ctx, "SELECT TIMEZONE()")
+func ClusterZone(ctx context.Context, c *client.Client) (*time.Location, error) {
+	rows, err := c.Query(ctx, "SELECT TIMEZONE()")
 	if err != nil {
 		return nil, err
 	}

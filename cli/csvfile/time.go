@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 )
 
 // This file converts the times of a file to timestamps. Without --time-format, it accepts only text
@@ -37,7 +38,7 @@ func ParseZone(s string) (*time.Location, error) {
 		_, offset := t.Zone()
 		return time.FixedZone(s, offset), nil
 	}
-	return time.LoadLocation(s)
+	return timezone.Load(s)
 }
 
 // timestamp is a time in the precision of the database.

@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/backups"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file defines the flags of tnode backup and tnode restore. Package cli/backups does
@@ -146,6 +145,9 @@ func restoreCommand() *cli.Command {
 				return err
 			}
 			defer cluster.Close()
+			if err := checkRangeInCluster(c, cluster); err != nil {
+				return err
+			}
 
 			tool := backups.New(cluster, os.Stderr)
 			if tool.RecoveryKey, err = givenRecoveryKey(c); err != nil {
@@ -179,24 +181,6 @@ func givenRecoveryKey(c *cli.Context) (string, error) {
 		err = fmt.Errorf("read the recovery key: %s is empty", c.String("recovery-key"))
 	}
 	return key, err
-}
-
-// timeRange reads --from and --to. A flag that is not set gives the zero time.
-func timeRange(c *cli.Context) (from, to time.Time, err error) {
-	for flag, t := range map[string]*time.Time{"from": &from, "to": &to} {
-		if c.IsSet(flag) {
-			ts, err := sql.ParseTime(c.String(flag), time.Local, sql.Nanosecond)
-			if err != nil {
-				return from, to, fmt.Errorf("--%s: %w", flag, err)
-			}
-			*t = sql.Nanosecond.Time(ts)
-		}
-	}
-
-	if !to.IsZero() && !from.Before(to) {
-		err = errors.New("--from must be earlier than --to")
-	}
-	return from, to, err
 }
 
 // onlyArgument returns the command's single argument, or a usage error.

@@ -38,6 +38,9 @@ func exportCommand() *cli.Command {
 				return err
 			}
 			defer job.Client.Close()
+			if err := checkRangeInCluster(c, job.Client); err != nil {
+				return err
+			}
 			export := func() error { return csvfile.Export(c.Context, job, from, to) }
 			return withExitCode(shell.Read(c.Context, job.Client, config, job.Log, export))
 		},

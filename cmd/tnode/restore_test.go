@@ -40,6 +40,21 @@ func TestRestoreTimeFlags(t *testing.T) {
 	}
 }
 
+// No machine that runs the tests is expected to be in this zone.
+func TestRangeWithoutOffsetNeedsOneZone(t *testing.T) {
+	t.Parallel()
+	h := testhost.Start(t, "timezone Pacific/Marquesas").Hosts[0]
+	mustRunTnode(t, "sql", "-h", h.HTTP, "-s", "CREATE DATABASE d VGROUPS 1; CREATE TABLE d.t (ts TIMESTAMP, n INT)")
+	for _, args := range [][]string{
+		{"restore", "-h", h.HTTP, "--overwrite", "--from", "2027-01-04 08:00", t.TempDir()},
+		csvArgs("export", h.HTTP, "d.t", "--to", "2027-01-04 08:00", filepath.Join(t.TempDir(), "t.csv")),
+	} {
+		if code, out := runTnode(t, args...); code != 2 || !strings.Contains(out, "write 2027-01-04T08:00:00-09:30 for the cluster's time") {
+			t.Errorf("%s: exit code %d: %s", args[0], code, out)
+		}
+	}
+}
+
 // TestRestoreUsers checks which backups contain password hashes, and that only missing users are
 // restored.
 func TestRestoreUsers(t *testing.T) {

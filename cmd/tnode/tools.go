@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 )
 
 // This file defines the flags of tnode sql, tnode status and tnode demo. The packages cli/shell,
@@ -59,7 +60,7 @@ func sqlCommand() *cli.Command {
 			}
 			config.Database, config.PingFirst = c.String("database"), true
 			config.TimeZone = c.String("timezone")
-			if _, err := time.LoadLocation(config.TimeZone); err != nil || config.TimeZone == "Local" {
+			if _, err := timezone.Load(config.TimeZone); err != nil || config.TimeZone == "Local" {
 				return usage(c, fmt.Errorf("--timezone needs a name such as Europe/Berlin or UTC, not %q", config.TimeZone), false)
 			}
 			if c.IsSet("host") {

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -223,7 +224,7 @@ func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile fu
 
 // deleteOpForDefinition returns the operation for one vgroup of a DELETE on a super table.
 func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req plan.DefinitionRequest, q *sql.Delete) (op.Op, error) {
-	zone, err := time.LoadLocation(req.Moment.Zone)
+	zone, err := timezone.Load(req.Moment.Zone)
 	if err != nil {
 		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -52,7 +53,7 @@ var sessionFunctions = []string{"now", "today", "rand", "database", "current_use
 // compile checks the parts of q that do not depend on the schemas. q must have qualified tables, an
 // owner and a zone. local is the zone that the name "Local" stands for.
 func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location) (*definition, error) {
-	zone, err := time.LoadLocation(q.Zone)
+	zone, err := timezone.Load(q.Zone)
 	if err != nil {
 		return nil, invalid("unknown time zone %.64q: use a name such as Europe/Berlin", q.Zone)
 	}

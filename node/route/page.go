@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -183,7 +184,7 @@ func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 	if err := r.Finish(); err != nil {
 		return nil, err
 	}
-	if q.Time.Zone, err = time.LoadLocation(zone); err != nil {
+	if q.Time.Zone, err = timezone.Load(zone); err != nil {
 		return nil, fmt.Errorf("time zone of a forwarded query: %w", err)
 	}
 	if q.Fragment, err = sql.ParseFragment(fragment); err != nil {

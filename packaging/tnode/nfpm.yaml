@@ -12,6 +12,7 @@ description: |
   Data host of a time-series cluster for two servers
   Two data hosts store all rows, and a small third machine runs tarbitrator.
   If any one of the three fails, service resumes within a second.
+recommends: [tzdata] # the rules in the program are as old as the release
 contents:
   - {src: "${STAGE}/root/usr", expand: true, dst: /usr, type: tree}
   - {src: "${STAGE}/root/etc/tnode/tnode.cfg", expand: true, dst: /etc/tnode/tnode.cfg, type: config|noreplace, packager: rpm, file_info: {mode: 0644}}

@@ -37,7 +37,7 @@ var notFuzzed = map[string]string{
 	"cli/csvfile.csvCodec.parseTime":                    throughCodec,
 	"cli/csvfile.periodOf":                              throughCodec,
 	"cli/csvfile.cellReader.kindOf":                     throughCodec,
-	"cli/csvfile.Job.fetchZone":                         "an offset that the cluster has formatted",
+	"cli/csvfile.ClusterZone":                           "an offset that the cluster has formatted",
 	"node/api/influxql.parse":                           "FuzzInfluxQL in node/query covers it, with tables",
 	"node/api/influxql.valueAt":                         "a number that it has formatted itself",
 	"node/query/plan.otherReading":                      "a number that it has formatted itself",

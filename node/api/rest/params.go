@@ -6,12 +6,11 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"sync"
-	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 )
 
-// This file parses the URL parameters of /rest/sql, whose names come from TDengine. Its only state
-// is a cache of time zones, which has its own lock.
+// This file parses the URL parameters of /rest/sql, whose names come from TDengine.
 
 // params are the query parameters of a request. Unknown ones are ignored.
 type params struct {
@@ -54,35 +53,14 @@ func parseParams(r *http.Request) (p params, err error) {
 	return p, nil
 }
 
-// zones caches time zones by name, because loading one reads a file.
-var zones struct {
-	sync.Mutex
-	byName map[string]*time.Location
-}
-
-// maxZones bounds the cache. There are about 600 zone names.
-const maxZones = 1024
-
 // zoneOf returns the time zone with an IANA name, or nil if name is empty.
 func zoneOf(name string) (timeZone, error) {
 	if name == "" {
 		return nil, nil
 	}
-	zones.Lock()
-	zone, ok := zones.byName[name]
-	zones.Unlock()
-	if ok {
-		return zone, nil
-	}
-	zone, err := time.LoadLocation(name)
+	zone, err := timezone.Load(name)
 	if err != nil || name == "Local" {
 		return nil, fmt.Errorf("illegal param, unknown time zone %q", name)
 	}
-	zones.Lock()
-	defer zones.Unlock()
-	if zones.byName == nil || len(zones.byName) >= maxZones {
-		zones.byName = map[string]*time.Location{}
-	}
-	zones.byName[name] = zone
 	return zone, nil
 }

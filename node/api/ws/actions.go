@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -131,7 +132,7 @@ func loadZone(name string) (*time.Location, error) {
 	if name == "" {
 		return nil, nil
 	}
-	zone, err := time.LoadLocation(name)
+	zone, err := timezone.Load(name)
 	if err != nil || name == "Local" {
 		return nil, fmt.Errorf("unknown time zone %q", name)
 	}
