@@ -109,6 +109,7 @@ func TestChangeRepeatsOnlyTheStagesThatDependOnIt(t *testing.T) {
 		{"pages/guide.md", "| a | table |", "lint faults"},
 		{"pages/guide.md", "```sh", "lint faults"},
 		{"pages/guide.md", "tnode status", "lint faults"},
+		{"CHANGELOG.md", "Run `tnode doctor`.", "lint"},
 		{"node/node_test.go", "code", "lint race-core"},
 		{"node/testdata/script", "text", "lint race-core"},
 		{"cli/testdata/file", "text", "lint race-core chaos"},
