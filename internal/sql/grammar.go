@@ -320,7 +320,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. " +
 		"LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. " +
 		"Arithmetic on numbers yields a DOUBLE. For +, - and % of integers, only the final result is rounded to that type. " +
-		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it spells. Any other text counts as NULL.",
+		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it spells. " +
+		"Any other text counts as NULL.",
 	Examples: []string{
 		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
 		"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'",

@@ -415,8 +415,8 @@ func (p *parser) duration() Duration {
 // refuseCapitalM fails if the current token is a duration such as 6M, which many programs read as months.
 func (p *parser) refuseCapitalM() {
 	if n, found := strings.CutSuffix(p.tok.text, "M"); found && !p.stored {
-		p.fail(errorf(errcode.Syntax, "syntax error near \"%[1]sM\": the unit M is ambiguous: write %[1]sm for minutes, or %[1]sn for months",
-			clip(n)))
+		p.fail(errorf(errcode.Syntax, "syntax error near \"%[1]sM\": the unit M is ambiguous: "+
+			"write %[1]sm for minutes, or %[1]sn for months", clip(n)))
 	}
 }
 

@@ -27,5 +27,5 @@ func Load(name string) (*time.Location, error) {
 		}
 		zone, _ = loaded.LoadOrStore(name, read)
 	}
-	return zone.(*time.Location), nil //nolint:errcheck // the map has no other type
+	return zone.(*time.Location), nil
 }

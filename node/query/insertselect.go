@@ -106,8 +106,9 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		}
 		w.columns = append(w.columns, schema.Columns[i])
 	}
-	if w.key = slices.Index(w.names, all[0]); w.key < 0 {
-		return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + all[0] + ", the timestamp, must be among the columns"}
+	w.key = slices.Index(w.names, all[0])
+	if w.key < 0 {
+		return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: the columns must include the timestamp, " + all[0]}
 	}
 	return w, nil
 }
@@ -175,7 +176,8 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	}
 	return w.eachBatch(m, b, rows, func(values []sql.Value) error {
 		cpu.Release(ctx)
-		n, err := w.writer.Write(ctx, w.session, w.table.Database, []ingest.TableRows{{Table: w.table.Name, Columns: w.names, Values: values}})
+		tables := []ingest.TableRows{{Table: w.table.Name, Columns: w.names, Values: values}}
+		n, err := w.writer.Write(ctx, w.session, w.table.Database, tables)
 		if err == nil {
 			w.written += n
 		}

@@ -373,7 +373,8 @@ func (r *rollupRun) undelete() {
 		deleted := r.deleteFrom(name)
 		r.noteRaces()
 		r.check()
-		r.exec("UNDELETE FROM d.%s", name)
+		ids := programs.Column(r.T, programs.Query(r.T, r.Client, "SHOW d.DELETES"), "id")
+		r.exec("UNDELETE FROM d.%s ID %s", name, ids[len(ids)-1])
 		maps.Copy(r.rows[name], deleted)
 	}
 }

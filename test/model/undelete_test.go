@@ -91,7 +91,7 @@ func (r *run) deleteIDs(name string) (ids []string) {
 
 // pickDeletion checks SHOW DELETES for the name of a random deletion, and returns one of its deletions
 // with its ID. It returns nil if there is none.
-func (r *run) pickDeletion() (x *deletion, id string, last bool) {
+func (r *run) pickDeletion() (x *deletion, id string) {
 	listed := slices.DeleteFunc(slices.Clone(r.deletions), func(x *deletion) bool {
 		return x.cluster != r.cluster || r.db.tables[x.name] != x.owner
 	})
@@ -109,21 +109,18 @@ func (r *run) pickDeletion() (x *deletion, id string, last bool) {
 		if !delivered {
 			r.refuses("SHOW DELETES", "UNDELETE FROM d.%s", name)
 		}
-		return nil, "", false
+		return nil, ""
 	}
 	i := r.IntN(len(listed))
-	return listed[i], ids[i], i == len(listed)-1 && !delivered
+	return listed[i], ids[i]
 }
 
 func (r *run) undelete() {
-	x, id, last := r.pickDeletion()
+	x, id := r.pickDeletion()
 	if x == nil {
 		return
 	}
-	statement := "UNDELETE FROM d." + x.name
-	if !last {
-		statement += " ID " + id
-	}
+	statement := "UNDELETE FROM d." + x.name + " ID " + id
 	if r.twoWay() && x.owner == nil {
 		r.purgeUnmodelledTrash()
 	}
@@ -187,7 +184,7 @@ func (d *database) undelete(x *deletion) (restored int, gap string) {
 }
 
 func (r *run) purgeDelete() {
-	x, id, _ := r.pickDeletion()
+	x, id := r.pickDeletion()
 	if x == nil {
 		return
 	}

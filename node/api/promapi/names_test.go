@@ -33,7 +33,7 @@ func (g generator) fillMeasurements(t *testing.T, pair *testPair, unitsPerMilli 
 		pair.execute(t, string(insert))
 	}
 	pair.execute(t, `INSERT INTO m USING metrics TAGS ('{"__name__":"y"}') VALUES (0, 1, NULL)`)
-	pair.execute(t, fmt.Sprintf("DELETE FROM s2 WHERE ts >= 0 AND ts < %d", 300_000*unitsPerMilli))
+	pair.execute(t, "DELETE FROM s2 WHERE ts >= 0 AND ts < '1970-01-01T00:05:00Z'")
 }
 
 // A matcher of another label makes a request query each super table, so that is the oracle.

@@ -45,8 +45,8 @@ func TestNewPipeHoldsBackEarlierRemoval(t *testing.T) {
 
 			keepTable  = "DROP [A-Z]+ \\S+; UNDROP [A-Z]+ \\w+\\.\\w"
 			dropTable  = "DROP [A-Z]+ \\w+\\.\\w"
-			keepRows   = "INSERT INTO .*? < \\d+"
-			deleteRows = "DELETE FROM .*? < \\d+"
+			keepRows   = "INSERT INTO .*? < '[^']+'"
+			deleteRows = "DELETE FROM .*? < '[^']+'"
 		)
 		cases := []struct {
 			name, create, remove string

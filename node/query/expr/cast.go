@@ -38,7 +38,12 @@ func Convert(env *Env, v sql.Value, to sql.Column) sql.Value {
 	case isBytes(v.Type) && to.Type == sql.TypeBool && (strings.EqualFold(v.Text, "true") || strings.EqualFold(v.Text, "false")):
 		return sql.Bool(len(v.Text) == len("true"))
 	}
-	return convertNumber(asNumber(v), to.Type)
+
+	n := asNumber(v)
+	if isBytes(v.Type) && isFloat(n.Type) && isLarge(n) && to.Type.Integer() { // reading it has changed its last digits
+		return sql.Value{}
+	}
+	return convertNumber(n, to.Type)
 }
 
 func convertNumber(v sql.Value, to sql.Type) sql.Value {
@@ -215,7 +220,8 @@ func (env *Env) castToInteger(x *Expr, to sql.Column) *Expr {
 		v := x.loadIntegers(alloc.Extend(out.Memory, &exact, b.Rows), b)
 		dst := alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		for i, n := range exact {
-			if dst[i] = n.low; !n.fits(to.Type) {
+			dst[i] = n.low
+			if !n.fits(to.Type) {
 				setNull(out, i)
 			}
 		}

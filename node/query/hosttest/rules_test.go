@@ -63,6 +63,7 @@ func spellingsOfDay(today time.Time, ago int, unit time.Duration) (right, wrong 
 		day.Format("2006"), day.Format("TO_TIMESTAMP('02.01.06', '") + "dd.mm.yyyy')",
 		fmt.Sprint(day.Unix() / 86400), fmt.Sprint(day.Unix()/86400 + excelDaysTo1970), fmt.Sprint(day.Unix()/86400+excelDaysTo1970, ".25"),
 		fmt.Sprintf("TODAY() - %d", ago), fmt.Sprintf("TODAY() - %d * 86400", ago), fmt.Sprintf("TODAY() - 1d - %d", ago),
+		day.Format("TO_TIMESTAMP('01-02', '") + "mm-dd')", fmt.Sprintf("CAST(TO_CHAR(NOW - %dd, 'yyyymmdd') AS BIGINT)", ago),
 		fmt.Sprintf("%dd", ago), fmt.Sprint(-ago), fmt.Sprintf("TODAY() - %dM", ago),
 	}
 	for _, other := range []time.Duration{time.Second, time.Millisecond, time.Microsecond, time.Nanosecond} {

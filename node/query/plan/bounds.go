@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -101,9 +102,13 @@ func (c boundChecker) checkTime(e sql.Expr) error {
 	}
 	call, isCall := e.(*sql.Call)
 	switch {
+	case isCall && call.Name == "to_timestamp" && len(call.Args) == 2 && !hasYear(call.Args[1]): // it would be 1970
 	case c.namesTime(e):
 		return nil
 	case isCall && slices.Contains(converters, call.Name):
+		if v, _ := constant(c.env, e); v.Type.Numeric() { // it may be the digits of a date
+			return cmp.Or(c.checkTime(call.Args[0]), c.checkNumber(e))
+		}
 		return c.checkTime(call.Args[0])
 	case !contains(c.namesTime, e):
 		return c.checkNumber(e)
@@ -152,11 +157,17 @@ func (c boundChecker) describe(ts int64) string {
 func (c boundChecker) namesTime(e sql.Expr) bool {
 	switch e := e.(type) {
 	case *sql.Call:
-		return e.Name == "now" || e.Name == "today" || e.Name == "to_timestamp" && len(e.Args) > 0 && isString(e.Args[0])
+		return e.Name == "now" || e.Name == "today" || e.Name == "to_timestamp" && len(e.Args) == 2 && isString(e.Args[0])
 	case *sql.Literal:
 		return isString(e) && !isNumeral(e.Value.Text)
 	}
 	return c.isTimeField(e)
+}
+
+// hasYear reports whether e is a format of TO_TIMESTAMP that reads a year.
+func hasYear(e sql.Expr) bool {
+	format, ok := e.(*sql.Literal)
+	return ok && strings.Contains(strings.ToLower(format.Value.Text), "yy")
 }
 
 func isNumeral(text string) bool {

@@ -72,6 +72,9 @@ func (d *summarizedDay) run(steps string) {
 			for _, id := range programs.Column(d.t, d.c.Query(d.expand("SHOW d.DELETES")), "id") {
 				d.run("PURGE DELETE FROM d.m ID " + id)
 			}
+		case "undo": // the last DELETE
+			ids := programs.Column(d.t, d.c.Query(d.expand("SHOW d.DELETES")), "id")
+			d.run("UNDELETE FROM d.m ID " + ids[len(ids)-1])
 		case "advised":
 			d.run(adviceOf(d.t, d.c.Client, strings.Join(words[1:], " "), "CREATE STREAM .*;"))
 		case "refused":
@@ -155,7 +158,7 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		{"DELETE of purged rows", freeDay + purge + wholeDay + purge + again, "7 8"},
 		{"DELETE of freed rows, purged at once", stall + freeDay + purge + morning + purge + resume, "7 8"},
 		{"DELETE of expired rows", "expire;" + long + wholeDay + again, "7 8"},
-		{"DELETE of the rest of a window", forSpace + wholeDay + "UNDELETE FROM d.m", "7 8"},
+		{"DELETE of the rest of a window", forSpace + wholeDay + "undo", "7 8"},
 		{"DELETE of nothing after a spike and a loss", spike + forSpace + morning + again, "5 8"},
 		{"DELETE in a new table", "DROP TABLE d.a; put 23 4;" + wholeDay, "7 8"},
 		{"DELETE in an older backup", "backup d; put 24 16; wait; DROP DATABASE d; restore; wait;" +
@@ -171,7 +174,7 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Run(t, func(t *testing.T) {
 				var config []string
-				if !regexp.MustCompile("UNDROP|UNDELETE|h KEEP|" + purge).MatchString(c.steps) {
+				if !regexp.MustCompile("UNDROP|UNDELETE|undo|h KEEP|" + purge).MatchString(c.steps) {
 					config = []string{"dropGrace 0"}
 				}
 				d := summarizeDay(t, testhost.Start(t, config...))
@@ -340,7 +343,7 @@ func TestHeldValueSurvivesDeleteOfFreedRows(t *testing.T) {
 		d.c.AwaitCells(means, "2 16 32 32")
 		d.run("DELETE FROM d.m WHERE ts < DAY + 24h; DELETE FROM d.m WHERE ts >= DAY - 24h AND ts < DAY + 72h")
 		d.c.AwaitCells(means, "2 4 4 4")
-		d.run("UNDELETE FROM d.m")
+		d.run("undo")
 		d.c.AwaitCells(means, "2 16 32 32")
 	})
 }

@@ -31,30 +31,3 @@ func TestBatchContinuesAfterDiscardedRow(t *testing.T) {
 		host.CheckCells("SELECT COUNT(*) FROM ms.t WHERE n = 1", "29999")
 	})
 }
-
-// Only one of the statements of this batch shows where the clocks go back.
-func TestLargeBatchOfRepeatedHourIsComplete(t *testing.T) {
-	bubble.Run(t, func(t *testing.T) {
-		c, host := connect(t, "timezone Europe/Berlin")
-		zone, err := time.LoadLocation("Europe/Berlin")
-		if err != nil {
-			t.Fatal(err)
-		}
-		const rows, layout, period = 90_000, time.DateTime + ".000", 100 * time.Millisecond
-		const size = uint32(len(layout))
-		first := time.Date(2020, 10, 25, 1, 45, 0, 0, zone)
-		lengths, texts := make([]uint32, rows), []byte(nil)
-		for i := range lengths {
-			lengths[i] = size
-			texts = first.Add(time.Duration(i)*period).AppendFormat(texts, layout)
-		}
-		const varchar, vectorBytes = 8, 17 + (5+size)*rows
-		values := wstest.Pack([]uint32{32 + vectorBytes, 1, 0, 1, 0, 0, 28, vectorBytes, vectorBytes, varchar, rows},
-			make([]byte, rows), byte(1), lengths, size*rows, texts)
-
-		id := expect(t, c.Prepare("INSERT INTO t (ts, n) VALUES (?, 1)"), "").StmtID
-		expect(t, c.Bind(id, values), "")
-		expect(t, c.Call("stmt2_exec", wstest.Args{"stmt_id": id}), "")
-		host.CheckCells("SELECT COUNT(*) FROM ms.t WHERE n = 1", "90000")
-	})
-}

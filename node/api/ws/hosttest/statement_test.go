@@ -146,7 +146,7 @@ func TestUseResult(t *testing.T) {
 		execute := func(statement string) (result uint64) {
 			expect(t, c.Call("prepare", wstest.Args{"stmt_id": id, "sql": statement}), "")
 			expect(t, c.Call("use_result", args), "result is nil")
-			expect(t, c.BindBlock(id, wstest.BigIntBlock(1)), "")
+			expect(t, c.BindBlock(id, wstest.BigIntBlock(0)), "")
 			expect(t, c.Call("exec", args), "")
 			return expect(t, c.Call("use_result", args), "").ResultID
 		}
