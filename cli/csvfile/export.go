@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
@@ -102,8 +103,9 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 // plain column is not always enough, because results are sent as JSON.
 func exportItems(c sql.Column) []string {
 	switch name := quoteName(c.Name); c.Type {
-	case sql.TypeVarchar: // may be invalid UTF-8; the extra byte shows whether CAST has truncated a value
-		return []string{fmt.Sprintf("CAST(%s AS VARBINARY(%d))", name, min(c.Length+1, maxVarcharBytes))}
+	case sql.TypeVarchar: // may be invalid UTF-8; the extra character shows a value that was stored after the column was widened
+		chars := c.Length + 1
+		return []string{fmt.Sprintf("CAST(SUBSTR(%s, 1, %d) AS VARBINARY(%d))", name, chars, min(utf8.UTFMax*chars, maxVarcharBytes))}
 	case sql.TypeTimestamp: // may be outside the years of RFC 3339
 		return []string{name, fmt.Sprintf("CAST(%s AS BIGINT)", name)}
 	case sql.TypeJSON: // decoding loses the order of keys, and confuses null with NULL

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -34,6 +35,30 @@ func TestExportedRows(t *testing.T) {
 	}
 	if err := e.appendRow([]any{"t", ts, nil, "616263"}); err == nil {
 		t.Error("the value of a widened column was truncated")
+	}
+}
+
+// CAST gives NULL for a text that is too long, which an export would write without an error.
+func TestExportSeesValueOfWidenedColumn(t *testing.T) {
+	column := sql.Column{Name: "note", Type: sql.TypeVarchar, Length: 2}
+	for stored, want := range map[string]string{"a\xff": "a\xff", "abcdefghijklmnop": "abc", "😀😀😀😀": "😀😀😀"} {
+		q, err := sql.Parse("SELECT " + exportItems(column)[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		item := sql.Rewrite(q.(*sql.Select).Items[0].Expr, func(e sql.Expr) sql.Expr {
+			if _, isColumn := e.(*sql.Ref); isColumn {
+				return &sql.Literal{Value: sql.Value{Type: sql.TypeVarchar, Text: stored}}
+			}
+			return nil
+		})
+		compiled, err := new(expr.Env).Compile(item, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := compiled.Constant(); got.Text != want {
+			t.Errorf("%q: got %v, want %q", stored, got, want)
+		}
 	}
 }
 

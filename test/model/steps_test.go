@@ -497,7 +497,7 @@ func (r *run) undropSuperTableWithNameTaken() {
 	r.purgeSameName(name)
 	r.exec("DROP STABLE d.%s", superTable)
 	r.exec("CREATE TABLE d.%s (ts TIMESTAMP, a INT)", name)
-	r.exec("UNDROP STABLE d.%s", superTable)
+	r.refuses("1 of its child tables are still in the trash", "UNDROP STABLE d.%s", superTable)
 	r.db.tables[name], r.db.trash[name] = &table{schema: &schema{}}, child
 	delete(r.droppedInOutage, child)
 	r.check("d", r.db.lines())
