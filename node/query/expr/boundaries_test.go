@@ -77,7 +77,7 @@ func TestNumberBoundaries(t *testing.T) {
 		CAST('TRUE' AS BOOL) => true
 		CAST('true' AS INT) => NULL
 		CAST('no' AS BOOL) => NULL
-		CAST(-0.5 AS BOOL) => NULL
+		CAST(-0.5 AS BOOL) => true
 		CAST('12' AS TIMESTAMP) => 12
 		CAST('1970-01-01 02:00:01' AS TIMESTAMP) => 1000
 		CAST('noon' AS TIMESTAMP) => NULL

@@ -13,7 +13,7 @@ import (
 )
 
 // This file converts values between types. A conversion keeps the value, or gives NULL. It may only drop
-// the fraction for an integer, and round to the nearest float.
+// the fraction for an integer, and round to the nearest float. A BOOL tells whether a number is not zero, as in PostgreSQL.
 
 // maxNumberChars is the length of the longest number that Convert prints.
 const maxNumberChars = 32
@@ -56,9 +56,7 @@ func convertNumber(v sql.Value, to sql.Type) sql.Value {
 			return sql.Value{Type: to, Float: f}
 		}
 	case to == sql.TypeBool:
-		if f == 0 || f == 1 {
-			return sql.Bool(f == 1)
-		}
+		return sql.Bool(f != 0)
 	default:
 		n := widen(v.Int, signMask(v.Type))
 		if isFloat(v.Type) {

@@ -194,8 +194,8 @@ var sections = []struct {
 			Description: "The smallest argument. If one is a text, all are compared as texts.",
 			Example:     "SELECT LEAST(depth, 12) FROM well"},
 		{Name: "cast", params: params{anyClass.named("x AS type")}, scalar: compileCast,
-			Description: "Converts x. The result is NULL if the type cannot hold the value, as for 300 in a TINYINT, 2 in a BOOL, " +
-				"'12,5' or a text that is too long. Only a fraction is dropped for an integer, and a float is rounded.",
+			Description: "Converts x. The result is NULL if the type cannot hold the value, as for 300 in a TINYINT, '12,5' " +
+				"or a text that is too long. A fraction is dropped for an integer, and a float is rounded. Every number but 0 is TRUE.",
 			Example: "SELECT CAST(depth AS INT) FROM well"},
 		{Name: "to_json", params: params{textS.constant()}, scalar: compileToJSON,
 			Description: "Converts a text to JSON. An empty object is NULL.", Example: "SELECT TO_JSON('{\"site\": \"quay\"}')"},
