@@ -94,9 +94,13 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 	if len(w.names) == 0 { // named explicitly, so that a concurrent ALTER cannot shift the values
 		w.names = all
 	}
-	if len(w.names) != len(result.Columns) {
+	returned := len(result.Columns)
+	if s.checksCasts {
+		returned--
+	}
+	if len(w.names) != returned {
 		return nil, &sql.Error{Code: errcode.ColumnCount, Text: fmt.Sprintf(
-			"Illegal number of columns: the query returns %d for the %d of %s", len(result.Columns), len(w.names), q.Table.Name)}
+			"Illegal number of columns: the query returns %d for the %d of %s", returned, len(w.names), q.Table.Name)}
 	}
 
 	for _, name := range w.names {
@@ -159,6 +163,11 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	rows, err := w.timedRows(m, b)
 	if err != nil || len(rows) == 0 {
 		return err
+	}
+	if w.checksCasts {
+		if err := w.checkCasts(b, rows); err != nil {
+			return err
+		}
 	}
 	times := alloc.Make[int64](w.times.memory, len(rows))
 	for i, row := range rows {

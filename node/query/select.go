@@ -70,6 +70,7 @@ type selection struct {
 	tagHint  *route.TagHint  // of Task.Select
 
 	findsSamples bool // the statement is that of Task.FindSamples
+	checksCasts  bool // the last column of the query is that of withCastCheck
 }
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT for c. It releases the memory for
@@ -90,6 +91,13 @@ func (e *Engine) runQuery(ctx context.Context, parsed sql.Statement, c Call) (*R
 
 // execute computes the first page of the statement. w is nil if share is that of a Task.
 func (s *selection) execute(ctx context.Context, text string, w *memory.Work, share *memory.Share) (*Result, error) {
+	if q, ok := s.parsed.(*sql.InsertSelect); ok {
+		if checked := withCastCheck(q.Query); checked != nil {
+			q = new(*q)
+			q.Query, s.parsed, s.checksCasts = checked, q, true
+		}
+	}
+
 	session, tables := s.session, selectOf(s.parsed).Tables()
 	s.localSchema = len(tables) == 1
 	s.running = s.queries.begin(ctx, session, text, w, share)
