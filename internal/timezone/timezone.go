@@ -1,4 +1,4 @@
-// Package timezone loads time zones by name.
+// Package timezone loads time zones by name, and carries their rules to other hosts.
 //
 // A process reads the rules of each zone once, and keeps them. So an update of the machine's zone database
 // cannot make two parts of one host disagree about a day.

@@ -2,15 +2,25 @@ package timezone
 
 import (
 	"encoding/binary"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 )
 
+// TestMain gives the tests a zone directory. Package time reads ZONEINFO only once.
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "zones")
+	if err := errors.Join(err, os.Setenv("ZONEINFO", dir)); err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+	m.Run()
+}
+
 func TestRulesSurviveAnUpdate(t *testing.T) {
-	dir := t.TempDir()
-	t.Setenv("ZONEINFO", dir) // package time reads it once, so this must be the only test
+	dir := os.Getenv("ZONEINFO")
 	for _, hours := range []uint32{2, 3} {
 		// A TZif file with one offset, named X.
 		file := append([]byte("TZif"), make([]byte, 16)...)

@@ -3,6 +3,8 @@ package query
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -62,6 +64,7 @@ func (e *Engine) runDelete(ctx context.Context, s access.Session, db meta.Databa
 	}
 	// Every vgroup must evaluate NOW() and time literals alike, however late its request arrives.
 	at := meta.EvalTime{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
+	at.Rules = base64.StdEncoding.EncodeToString(e.router.ZoneRules(r.Time.Zone))
 	return result, e.Define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text), Grace: r.Grace})
 }
 
@@ -224,8 +227,9 @@ func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile fu
 
 // deleteOpForDefinition returns the operation for one vgroup of a DELETE on a super table.
 func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req plan.DefinitionRequest, q *sql.Delete) (op.Op, error) {
-	zone, err := timezone.Load(req.Moment.Zone)
-	if err != nil {
+	rules, badRules := base64.StdEncoding.DecodeString(req.Moment.Rules)
+	zone, err := timezone.LoadWith(req.Moment.Zone, rules)
+	if err := errors.Join(badRules, err); err != nil {
 		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
 	}
 

@@ -37,6 +37,7 @@ func (e *Engine) FetchPart(ctx context.Context, r *route.Request) (*route.Part, 
 
 // forwardPart sends r to the leader of its vgroup, after the local attempt has failed with localErr.
 func (e *Engine) forwardPart(ctx context.Context, r *route.Request, localErr error) (*route.Part, error) {
+	r.Rules = e.router.ZoneRules(r.Time.Zone)
 	if r.Share == nil {
 		return e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), localErr)
 	}

@@ -172,6 +172,7 @@ func (s *selection) forwardPage(ctx context.Context, m *alloc.Allocator, g id.Gr
 	buffers := m.Fork(ctx)
 	defer buffers.Release()
 	buffers.Charge(2 * int64(r.Bytes+s.running.textBytes)) // twice: encoded and decoded
+	r.Rules = s.router.ZoneRules(r.Time.Zone)
 	request := r.Encode()
 	leave, err := s.enterForwarding(ctx, s.session.Account())
 	if err != nil {

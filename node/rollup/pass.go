@@ -47,7 +47,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	if err := p.target.fence(ctx, p.job.shard); err != nil {
+	if err := p.target.fence(ctx, fenceRequest{p.job.shard, p.zoneClaim(to)}); err != nil {
 		return false, err
 	}
 

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -28,6 +29,7 @@ const (
 	withSampling = 1
 	withTagHint  = 2
 	withMerged   = 3
+	withRules    = 4 // may precede one of the others
 )
 
 // Limits of a PageRequest.
@@ -78,6 +80,7 @@ type PageRequest struct {
 	// Time, User and Database are those of the session, for functions such as NOW() and DATABASE().
 	Time           sql.TimeContext
 	User, Database string
+	Rules          timezone.Rules // of Time.Zone; see Router.ZoneRules
 	// Schema, unless it is zero, is the Schema.Fingerprint that the table must have.
 	Schema uint64
 	// Horizon, unless it is zero, is the TableSet.Horizon of a first page. Otherwise the leader chooses it.
@@ -108,7 +111,7 @@ type Page struct {
 // are uvarints.
 //
 //	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon
-//	           [1 sampling | 2 tagHint | 3 merged]
+//	           [4 rules] [1 sampling | 2 tagHint | 3 merged]
 //	position = 0 | 1 key table time:8 span:8
 func (r *PageRequest) Encode() []byte {
 	b := []byte{pageVersion2}
@@ -122,6 +125,9 @@ func (r *PageRequest) Encode() []byte {
 	b = appendPosition(b, r.After)
 	b = binary.AppendUvarint(b, uint64(r.Groups))
 	b = binary.AppendUvarint(b, r.Horizon)
+	if len(r.Rules) > 0 {
+		b = unpack.AppendPrefixed(append(b, withRules), r.Rules)
+	}
 	switch {
 	case r.Sampling != nil:
 		return appendSampling(append(b, withSampling), r.Sampling)
@@ -180,11 +186,15 @@ func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 	q.Slice, q.Slices, q.After = int(r.UpTo(MaxSlices)), int(r.UpTo(MaxSlices)), r.optionalPosition()
 	q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
 	q.Horizon = r.UpTo(math.MaxUint64)
+	if bytes.HasPrefix(r.Rest(), []byte{withRules}) {
+		r.Byte()
+		q.Rules = timezone.Rules(r.Text(timezone.MaxRulesBytes))
+	}
 	r.optionalExtension(q)
 	if err := r.Finish(); err != nil {
 		return nil, err
 	}
-	if q.Time.Zone, err = timezone.Load(zone); err != nil {
+	if q.Time.Zone, err = timezone.LoadWith(zone, q.Rules); err != nil {
 		return nil, fmt.Errorf("time zone of a forwarded query: %w", err)
 	}
 	if q.Fragment, err = sql.ParseFragment(fragment); err != nil {

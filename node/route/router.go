@@ -12,7 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -67,6 +69,14 @@ const MaxAttempts = 8
 func (r *Router) AllocateIDs(n int) op.StatementID {
 	last := r.seq.Add(uint64(n))
 	return op.StatementID{Boot: r.boot, Seq: last - uint64(n) + 1}
+}
+
+// ZoneRules returns the rules to send with the name of zone. It returns nil while another host could not read them.
+func (r *Router) ZoneRules(zone *time.Location) timezone.Rules {
+	if !r.cluster.View().Level.Has(level.Eighth) {
+		return nil
+	}
+	return timezone.RulesOf(zone)
 }
 
 // SenderZone interprets a zone that another host has sent by name. A host whose

@@ -37,6 +37,9 @@ func outOfRange(code sql.Code, format string, args ...any) error {
 	return &sql.Error{Code: code, Text: "Value out of range: " + fmt.Sprintf(format, args...)}
 }
 
+// FollowsZone reports whether the windows depend on the rules of the time zone.
+func (g *Grid) FollowsZone() bool { return g.instant != nil }
+
 // NewGrid returns the windows of w. from is the start of the query's time range, at which a window
 // starts if the offset is AUTO.
 func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
