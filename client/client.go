@@ -53,6 +53,8 @@ type Config struct {
 	// Import declares that the rows which the client writes are history. Alarms on values then do not warn of trips
 	// in them that are too late to be evaluated.
 	Import bool
+	// Copy is like Import for rows that another database has already accepted. The default of maxFutureTime does not apply to them.
+	Copy bool
 	// TimeZone is the IANA name of the zone for times without an offset, for calendar windows, and for the times
 	// in results. By default, statements use the cluster's zone, and results are in UTC.
 	TimeZone string

@@ -22,7 +22,7 @@ type Rejection struct {
 }
 
 // Reasons returns the reason for each rejected line, by its number. A host names all of them only to a
-// client with Config.Import, and not always. The result is then nil.
+// client with Config.Import or Copy, and not always. The result is then nil.
 func (r Rejection) Reasons() map[int]string {
 	if r.reasons == nil {
 		return nil

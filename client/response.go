@@ -45,7 +45,9 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	if c.config.Stale {
 		req.Header.Add("Prefer", "stale")
 	}
-	if c.config.Import {
+	if c.config.Copy {
+		req.Header.Add("Prefer", "import=copy")
+	} else if c.config.Import {
 		req.Header.Add("Prefer", "import")
 	}
 

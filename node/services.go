@@ -55,7 +55,8 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 	s.Writer = ingest.New(ingest.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: n.senders,
 		Statements: statements, MaxWait: c.MaxWait,
-		Now: func() time.Time { return n.clockGuard.Now().Time() },
+		Now:       func() time.Time { return n.clockGuard.Now().Time() },
+		MaxFuture: n.resolver.MaxFuture, ClockInDoubt: n.clockGuard.InDoubt,
 	})
 
 	s.Backups = backup.New(backup.Config{

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -23,7 +22,6 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk,
 		TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted,
-		MaxFuture:        func() time.Duration { return n.settings().MaxFutureTime },
 		Peers:            func() []vnode.Peer { return n.repairer.Peers(s.Group) },
 		CheckWriteSpace:  func() error { return n.space.AdmitRows(s.Group) },
 		Account:          rpc.WriterOf,

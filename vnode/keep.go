@@ -149,16 +149,3 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 	c.gap = time.Duration(wall - c.now)
 	return c.now
 }
-
-// NewestWritable returns the largest timestamp that Write accepts now.
-func (v *Vnode) NewestWritable() int64 {
-	p := v.cfg.Precision
-	var limit time.Duration
-	if v.cfg.MaxFuture != nil {
-		limit = v.cfg.MaxFuture()
-	}
-	if limit == 0 {
-		return catalog.MaxTimestamp(p)
-	}
-	return min(catalog.MaxTimestamp(p), p.Of(v.now().Add(limit)))
-}

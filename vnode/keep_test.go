@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -450,25 +449,6 @@ func TestShorterKeepAfterAWrongStart(t *testing.T) {
 	write(t, v, insertInto("x", 0, 1, 1))
 	write(t, v, op.SetKeep{Keep: time.Hour})
 	wantRowCount(t, v, 1)
-}
-
-func TestMaxFuture(t *testing.T) {
-	cfg := testConfig(t.TempDir())
-	cfg.MaxFuture = func() time.Duration { return time.Hour }
-	v, _ := leader(t, cfg)
-	write(t, v, createSensor("t"))
-	insertAt := func(ahead time.Duration) error {
-		in := insertInto("t", 1, 1, 1)
-		in.Tables[0].Rows.Timestamps[0] = v.now().Add(ahead).UnixMilli()
-		_, err := v.Write(t.Context(), op.Statement{Op: in})
-		return err
-	}
-	if err := insertAt(59 * time.Minute); err != nil {
-		t.Errorf("within the limit: %v", err)
-	}
-	if err := insertAt(61 * time.Minute); !errors.Is(err, fault.ErrOutOfRange) || !strings.Contains(err.Error(), "maxFutureTime") {
-		t.Errorf("beyond the limit: got %v, want ErrOutOfRange that names maxFutureTime", err)
-	}
 }
 
 // A wrong clock does not shorten the grace period of a shorter KEEP.

@@ -30,7 +30,7 @@ func TestRefusedStatements(t *testing.T) {
 		in.Tables[0].Rows.Timestamps = timestamps
 		return in
 	}
-	oldest, newest := v.OldestWritable(0), v.NewestWritable()
+	oldest, newest := v.OldestWritable(0), catalog.MaxTimestamp(v.Precision())
 	for i, c := range []struct {
 		op   op.Op
 		want error

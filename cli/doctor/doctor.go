@@ -126,6 +126,9 @@ func (h Host) Examine(ctx context.Context) []Finding {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
 		service = slices.Concat(clusterFindings(s), h.checkAlarmRules(ctx, s), h.checkCollectors(ctx, s), checklistFindings(s.Checklist))
+		if s.Service == "full" {
+			service = append(service, h.checkFutureLimit(ctx)...)
+		}
 		if len(s.Sites) > 1 {
 			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)
 		}
@@ -136,7 +139,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 		}
 	}
 	return slices.Concat(checkUnits(h.Config), checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
-		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
+		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), checkZoneRules(os.Getenv("ZONEINFO"), systemZones)}, service)
 }
 
 // checkUnits reports the durations and sizes without a unit in the configuration file.

@@ -57,7 +57,7 @@ func runMigrate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	config.Import = true
+	config.Copy = true
 	if job.Client, err = client.New(config); err != nil {
 		return err
 	}

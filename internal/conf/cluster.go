@@ -36,6 +36,7 @@ const (
 	BackupSchedule   = "backupSchedule"
 	BackupSeries     = "backupSeries"     // see meta.View.BackupSeries
 	CertificateNames = "certificateNames" // see package node/host/names
+	FutureUnchecked  = "futureUnchecked"  // set by an upgrade to level 8, until package node/settings has looked for rows from the future
 	Invitation       = "invitation"
 	Predecessor      = "predecessor" // the meta.View.SuccessorToken of the cluster that this one was rebuilt from
 	Rebuilding       = "rebuilding"  // set until tnode init --from has finished
@@ -51,6 +52,9 @@ const RebuildMarker = "rebuilding"
 // key enrolKey names, which a host needs before it is in a cluster.
 const EnrolKey = "arbitratorKey"
 
+// MaxFutureTime is the name of the setting Config.MaxFutureTime.
+const MaxFutureTime = "maxFutureTime"
+
 // PlainClients is the name of the setting Config.PlainClients. The cluster stores it, so that a program
 // is also admitted after a failover, by a new host, and after a rebuild.
 const PlainClients = "plainClients"
@@ -61,7 +65,7 @@ var clusterKeys = []ClusterKey{
 	{Name: "numOfMnodes"},
 	{Name: "offlineThreshold"},
 	{Name: "balance"},
-	{Name: "maxFutureTime"},
+	{Name: MaxFutureTime},
 	{Name: "backupMaxAge"},
 	{Name: PlainClients},
 	{Name: "electionTimeout", AtStart: true},
@@ -71,6 +75,7 @@ var clusterKeys = []ClusterKey{
 	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},
 	{Name: EnrolKey, Access: Secret, Doc: "the arbitrator's enrolment key; see tarbitrator key"},
 	{Name: AlertsTested, Access: LocalRoot},
+	{Name: FutureUnchecked, Access: LocalRoot},
 	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
 	{Name: BackupSeries, Access: LocalRoot},

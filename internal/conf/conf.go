@@ -67,7 +67,7 @@ type Config struct {
 	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica, at most; default 64 MiB
 	SnapshotRate       uint64        // bytes per second at which snapshots are sent, at most; default 1 GiB
 	DropGrace          time.Duration // how long a drop can be undone; default 1 day
-	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; default 0, no limit
+	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; 0 means no limit
 	ScrubInterval      time.Duration // interval between scrubs of all stored data, 0 to disable; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 

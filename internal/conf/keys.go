@@ -120,7 +120,7 @@ func keysOf(c *Config) []key {
 				"it sends less while that delays writes; moves, splits, backups and resyncs share this limit"},
 		{name: "dropGrace", field: &c.DropGrace, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "how long DROP, DELETE and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
-		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "0", unit: time.Hour, max: 24 * 365 * 100,
+		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "2d", unit: time.Hour, max: 24 * 365 * 100,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
 		{name: "conflictFile", field: &c.ConflictFile, kind: kindPath,
 			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; " +

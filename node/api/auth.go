@@ -171,7 +171,8 @@ func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 // beginSession completes the session of r, whose authentication ended with err.
 func beginSession(r *http.Request, s access.Session, err error) (access.Session, error) {
 	s.Address = sessionAddress(r)
-	_, s.Import = Preference(r.Header, "import")
+	origin, imports := Preference(r.Header, "import")
+	s.Import, s.Copies = imports, origin == "copy"
 	if err == nil {
 		err = beginRequest(r, s.User)
 	}

@@ -48,6 +48,7 @@ func (w *Writer) run(ctx context.Context, s access.Session, textBytes int, read 
 	defer allowance.Release()
 	work := w.inserts.get()
 	work.memory = alloc.From(ctx, allowance)
+	work.future = w.FutureLimit(s)
 
 	defer func() {
 		if err != nil {
@@ -151,8 +152,9 @@ func (w *Writer) resolve(
 type destination struct {
 	db         meta.Database
 	precision  sql.Precision
-	allowed    bool // the session may write to all its tables
-	firstRoute int  // index of its first entry in insertion.routes
+	newest     int64 // the largest timestamp that maxFutureTime allows
+	allowed    bool  // the session may write to all its tables
+	firstRoute int   // index of its first entry in insertion.routes
 }
 
 // vgroupRoute caches the local replica and the batch of one vgroup. It is zero until first used.
@@ -193,7 +195,7 @@ func (w *Writer) authorize(
 		return nil, err
 	}
 	work.destinations = append(work.destinations, destination{
-		db, db.Options.TimeUnit(), w.access.AllowsAllTables(s, name), len(work.routes),
+		db, db.Options.TimeUnit(), work.future.Newest(db.Options.TimeUnit()), w.access.AllowsAllTables(s, name), len(work.routes),
 	})
 	work.routes = append(work.routes, make([]vgroupRoute, len(db.Groups))...)
 	return &work.destinations[len(work.destinations)-1], nil

@@ -40,6 +40,8 @@ type insertion struct {
 	destinations []destination     // resolved in the current attempt
 	routes       []vgroupRoute     // of all destinations
 	storedRows   int64             // in all attempts so far
+	future       FutureLimit       // the same in all attempts, so that all discard the same rows
+	hasFuture    bool              // this attempt has rows beyond it
 	isRetry      bool              // an earlier attempt has failed
 	needs        [1]sql.Permission // permission needed for the current table
 	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
@@ -208,6 +210,7 @@ func (i *insertion) forRetry() *insertion {
 	i.rows.Memory.Release()
 	return &insertion{
 		isRetry:    true,
+		future:     i.future,
 		tableRefs:  i.tableRefs,
 		storedRows: i.storedRows,
 		refreshed:  i.refreshed,

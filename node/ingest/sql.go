@@ -20,7 +20,7 @@ import (
 // memory for the statement, and ctx must bound the wait for leaders.
 //
 // If only some tables were stored, the error is a *PartialError. If all rows were stored except
-// some whose time is ambiguous or too fine, it is a *DiscardError.
+// some whose time is ambiguous, too fine or too far ahead, it is a *DiscardError.
 func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
 	m.Reading = sql.ReadLive
 	allLive := true   // kept across attempts, because a later one lacks the tables that are stored
@@ -84,6 +84,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		return err
 	}
 	t.To = t.Rows.Len()
+	work.hasFuture = work.hasFuture || work.checkFuture(to, &t) != nil
 	if !work.rows.HasShifts() { // otherwise settleTimes checks the decided times
 		if err := w.checkBackfill(ctx, s, to, p, &t); err != nil {
 			return err

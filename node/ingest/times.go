@@ -2,24 +2,27 @@ package ingest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file handles the timestamps that the text of an INSERT leaves in doubt (sql.Doubt). It runs after
-// the whole statement has been parsed, because a table may have rows in several clauses. A statement with
-// only exact times skips it.
+// This file handles the timestamps that the text of an INSERT leaves in doubt (sql.Doubt), or that are
+// too far ahead. It runs after the whole statement has been parsed, because a table may have rows in several
+// clauses. Other statements skip it.
 
 // DiscardError reports that a statement has discarded some rows for their times, and that all others are
 // durable. Sending it again does not help.
 type DiscardError struct {
 	Stored, Discarded int64  // rows
 	Reason            string // of one discarded row
+	outOfRange        bool   // that row's error was a fault.ErrOutOfRange
 }
 
 // Add counts a discarded row of a table. It calls reason only for the first.
@@ -30,13 +33,24 @@ func (e *DiscardError) Add(table string, reason func() string) {
 	e.Discarded++
 }
 
+// Merge adds the discarded rows of a later statement.
+func (e *DiscardError) Merge(later *DiscardError) {
+	if e.Discarded == 0 {
+		e.Reason, e.outOfRange = later.Reason, later.outOfRange
+	}
+	e.Discarded += later.Discarded
+}
+
 // Error returns the reason and the counts.
 func (e *DiscardError) Error() string { return e.Unwrap().Error() }
 
 // Unwrap returns the error with its code.
 func (e *DiscardError) Unwrap() error {
-	return &sql.Error{Code: errcode.Value, Text: fmt.Sprintf(
-		"Value out of range: %s; rows discarded: %d, rows stored: %d", e.Reason, e.Discarded, e.Stored)}
+	text := fmt.Sprintf("%s; rows discarded: %d, rows stored: %d", e.Reason, e.Discarded, e.Stored)
+	if e.outOfRange {
+		return &sql.Error{Code: errcode.Timestamp, Text: text}
+	}
+	return &sql.Error{Code: errcode.Value, Text: "Value out of range: " + text}
 }
 
 // Report returns nil if e has no discarded row. Otherwise it records them for SAMPLES_DISCARDED, and returns e.
@@ -54,20 +68,21 @@ type discards struct {
 	database string // of the row in Reason
 }
 
-func (d *discards) add(dest *destination, table string, reason func() string) {
-	if d.Discarded == 0 {
-		d.database = dest.db.Name
-	}
-	d.Add(table, reason)
+func (d *discards) add(dest *destination, table string, reason func() error) {
+	d.Add(table, func() string {
+		err := reason()
+		d.database, d.outOfRange = dest.db.Name, errors.Is(err, fault.ErrOutOfRange)
+		return err.Error()
+	})
 }
 
-// settleTimes gives the rows with repeated local times their live instants, or removes them from the batches. It
-// counts the removed rows, and those that rounding will replace.
+// settleTimes gives the rows with repeated local times their live instants, or removes them from the batches,
+// together with the rows that are too far ahead. It counts the removed rows, and those that rounding will replace.
 func (w *Writer) settleTimes(
 	ctx context.Context, s access.Session, m sql.TimeContext, allLive *bool, work *insertion,
 ) (lost discards, _ error) {
 	doubts := work.rows.Doubts()
-	if doubts == nil {
+	if doubts == nil && !work.hasFuture {
 		return lost, nil
 	}
 	destinationOf := func(b *batch) *destination {
@@ -84,12 +99,17 @@ func (w *Writer) settleTimes(
 		b := &work.batches[n]
 		dest := destinationOf(b)
 		if work.rows.HasShifts() {
-			b.settleShifts(work.rows.Memory, doubts, func(table string, stamp sql.Stamp) (int64, bool) {
-				if ts, ok := m.LiveTime(stamp, dest.precision); ok && *allLive {
-					return ts, true
+			b.keepRows(work.rows.Memory, func(t *op.TableRows, row int) bool {
+				stamp := doubts.Stamp(t.Rows, row)
+				if stamp.ShiftSeconds == 0 {
+					return true
 				}
-				lost.add(dest, table, func() string { return stamp.Explain(m.Zone, dest.precision) })
-				return 0, false
+				if ts, ok := m.LiveTime(stamp, dest.precision); ok && *allLive {
+					t.Rows.Timestamps[row] = ts
+					return true
+				}
+				lost.add(dest, t.Table, func() error { return errors.New(stamp.Explain(m.Zone, dest.precision)) })
+				return false
 			})
 			for i := range b.tables {
 				if err := w.checkBackfill(ctx, s, dest, &work.tableRefs[b.refIndexes[i]], &b.tables[i]); err != nil {
@@ -97,7 +117,12 @@ func (w *Writer) settleTimes(
 				}
 			}
 		}
-		b.countReplaced(work.rows.Memory, dest, doubts, &lost)
+		if work.hasFuture {
+			work.discardFuture(b, dest, &lost)
+		}
+		if doubts != nil {
+			b.countReplaced(work.rows.Memory, dest, doubts, &lost)
+		}
 	}
 	work.dropEmptyBatches()
 	return lost, nil
@@ -117,21 +142,16 @@ func (b *batch) isLive(m sql.TimeContext, p sql.Precision, doubts sql.Doubts) bo
 	return true
 }
 
-// settleShifts calls settle for each row with a repeated or skipped time. It gives the row the resulting time, or
-// cuts it out of b.tables.
-func (b *batch) settleShifts(memory *alloc.Allocator, doubts sql.Doubts, settle func(table string, stamp sql.Stamp) (int64, bool)) {
+// keepRows cuts the rows for which keep returns false out of b.tables.
+func (b *batch) keepRows(memory *alloc.Allocator, keep func(t *op.TableRows, row int) bool) {
 	var tables []op.TableRows
 	var refIndexes []int
 	for i, t := range b.tables {
 		continues := false
 		for row := t.From; row < t.To; row++ {
-			if stamp := doubts.Stamp(t.Rows, row); stamp.ShiftSeconds != 0 {
-				ts, ok := settle(t.Table, stamp)
-				if !ok {
-					continues = false
-					continue
-				}
-				t.Rows.Timestamps[row] = ts
+			if !keep(&t, row) {
+				continues = false
+				continue
 			}
 			if !continues {
 				tables, refIndexes = alloc.Append(memory, tables, t), alloc.Append(memory, refIndexes, b.refIndexes[i])
@@ -162,7 +182,7 @@ func (b *batch) countReplaced(memory *alloc.Allocator, dest *destination, doubts
 		}
 	}
 	for r := range log.Replaced {
-		lost.add(dest, r.Table, func() string { return r.Reason(dest.precision) })
+		lost.add(dest, r.Table, func() error { return errors.New(r.Reason(dest.precision)) })
 	}
 }
 

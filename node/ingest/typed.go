@@ -166,6 +166,9 @@ func (w *Writer) appendResolved(ctx context.Context, s access.Session, target *t
 	if err := w.checkBackfill(ctx, s, dest, &ref, &t); err != nil {
 		return err
 	}
+	if err := work.checkFuture(dest, &t); err != nil {
+		return err
+	}
 	work.appendToBatch(r, &t)
 	return nil
 }
@@ -218,6 +221,10 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 		t.To = t.Rows.Len()
 	}
 	if err := w.checkBackfill(ctx, s, dest, ref, &t); err != nil {
+		return err
+	}
+	if err := work.checkFuture(dest, &t); err != nil {
+		ref.stale = notStale // a newer schema would not help
 		return err
 	}
 

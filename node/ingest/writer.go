@@ -36,6 +36,10 @@ type Config struct {
 	Memory  *memory.Budget
 	Senders *senders.Table
 	Now     func() time.Time // the cluster's time, which one wrong clock does not move
+	// MaxFuture returns maxFutureTime, and whether that is the default. Zero means no limit.
+	MaxFuture func(*meta.View) (limit time.Duration, isDefault bool)
+	// ClockInDoubt reports whether this host's clock may be wrong.
+	ClockInDoubt func() bool
 
 	Statements *memory.Gate  // admission control by size, shared by Write and SQL statements
 	MaxWait    time.Duration // timeout of Writer.Write
@@ -43,14 +47,16 @@ type Config struct {
 
 // Writer writes rows. It is safe for concurrent use.
 type Writer struct {
-	cluster    Cluster
-	router     *route.Router
-	access     *access.Controller
-	memory     *memory.Budget
-	senders    *senders.Table
-	statements *memory.Gate
-	maxWait    time.Duration
-	now        func() time.Time
+	cluster      Cluster
+	router       *route.Router
+	access       *access.Controller
+	memory       *memory.Budget
+	senders      *senders.Table
+	statements   *memory.Gate
+	maxWait      time.Duration
+	now          func() time.Time
+	maxFuture    func(*meta.View) (time.Duration, bool)
+	clockInDoubt func() bool
 
 	inserts insertionPool
 	schemas schemaCache
@@ -59,14 +65,16 @@ type Writer struct {
 // New returns a Writer. The caller must serve MethodInsert with its HandleInsert.
 func New(c Config) *Writer {
 	return &Writer{
-		cluster:    c.Cluster,
-		router:     c.Router,
-		access:     c.Access,
-		memory:     c.Memory,
-		senders:    c.Senders,
-		statements: c.Statements,
-		maxWait:    c.MaxWait,
-		now:        c.Now,
+		cluster:      c.Cluster,
+		router:       c.Router,
+		access:       c.Access,
+		memory:       c.Memory,
+		senders:      c.Senders,
+		statements:   c.Statements,
+		maxWait:      c.MaxWait,
+		now:          c.Now,
+		maxFuture:    c.MaxFuture,
+		clockInDoubt: c.ClockInDoubt,
 	}
 }
 

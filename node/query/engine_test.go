@@ -2,8 +2,10 @@ package query
 
 import (
 	"log/slog"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
@@ -26,6 +28,7 @@ func newEngine(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	s.Access = access.New(cluster, s.Router, c.MaxWait, log)
 	s.Writer = ingest.New(ingest.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
+		MaxFuture: func(*meta.View) (time.Duration, bool) { return 0, true },
 	})
 	return New(c, cluster, s, log)
 }

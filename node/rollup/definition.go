@@ -67,7 +67,7 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 	}
 
 	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, Zone: zone}
-	d.session.Reading = sql.ReadAsStored
+	d.session.Reading, d.session.Copies = sql.ReadAsStored, true
 	env := &expr.Env{Time: sql.TimeContext{Zone: zone}, Precision: precision}
 	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
 		return nil, err

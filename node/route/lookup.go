@@ -293,6 +293,6 @@ func (r *Router) HandleWritable(ctx context.Context, g id.Group, _ []byte) (*Par
 	}
 	p := NewPart(sql.Column{Name: "ts", Type: sql.TypeTimestamp})
 	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: v.OldestWritable(writableMargin)})
-	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: v.NewestWritable()})
+	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: catalog.MaxTimestamp(v.Precision())})
 	return p, nil
 }

@@ -346,14 +346,15 @@ func (b *Batch) askLeaders(ask func(context.Context, meta.Database) error) error
 	})
 }
 
-// rejectOutOfRange rejects the points that are too old or too new for the leaders of their vgroups.
-// This host's clock has no influence.
+// rejectOutOfRange rejects the points that are too old or too new for the leaders of their vgroups,
+// for maxFutureTime or for MAX_BACKFILL.
 func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points []point) (err error) {
 	type bounds struct {
 		oldest, newest int64
 		reason         error
 	}
 	byGroup := map[id.Group]bounds{}
+	future := b.w.config.Writer.FutureLimit(b.session)
 	for i, p := range points {
 		g := route.ShardOf(b.chunk.tables[p.tableIndex].table, db.Groups)
 		r, ok := byGroup[g]
@@ -361,13 +362,15 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 			if r.oldest, r.newest, err = b.w.config.Router.FetchWritable(ctx, g); err != nil {
 				return err
 			}
-			r.reason = fmt.Errorf("timestamp out of range: KEEP and maxFutureTime allow %s to %s; "+
+			r.reason = fmt.Errorf("timestamp out of range: the database accepts %s to %s; "+
 				"check the precision and the sender's clock",
 				b.precision.Time(r.oldest).Format(time.RFC3339), b.precision.Time(r.newest).Format(time.RFC3339))
 			byGroup[g] = r
 		}
 		if p.time < r.oldest || p.time > r.newest {
 			b.rejectPoint(&points[i], r.reason)
+		} else if p.time > future.Newest(b.precision) {
+			b.rejectPoint(&points[i], future.Error(b.precision, p.time))
 		}
 	}
 	return b.rejectBackfill(ctx, &db, points)

@@ -30,8 +30,9 @@ type Resolver struct {
 }
 
 type resolved struct {
-	view   *meta.View
-	config conf.Config
+	view        *meta.View
+	config      conf.Config
+	futureIsSet bool // maxFutureTime has a value
 }
 
 // NewResolver returns the Resolver of a host that starts with a file and a cached View. A stored value
@@ -104,9 +105,11 @@ func usesOwnLine(v *meta.View, k conf.ClusterKey, own string) bool {
 }
 
 // Config returns the configuration that is in force while the host has v.
-func (r *Resolver) Config(v *meta.View) conf.Config {
+func (r *Resolver) Config(v *meta.View) conf.Config { return r.resolve(v).config }
+
+func (r *Resolver) resolve(v *meta.View) *resolved {
 	if last := r.last.Load(); last != nil && last.view == v {
-		return last.config
+		return last
 	}
 	c := r.started
 	for _, k := range fileKeys {
@@ -117,8 +120,9 @@ func (r *Resolver) Config(v *meta.View) conf.Config {
 			c = next
 		}
 	}
-	r.last.Store(&resolved{v, c})
-	return c
+	result := &resolved{v, c, r.setting(v, conf.ClusterKey{Name: conf.MaxFutureTime}).Value != ""}
+	r.last.Store(result)
+	return result
 }
 
 // ForMnode returns the settings that the mnode's leader uses and compares.

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -9,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // bootWithClock kills a host and starts it with a clock that is off by offset.
@@ -269,4 +272,20 @@ func TestStoppedKeepRaisesAlarm(t *testing.T) {
 	query(t, dial(t, named), "ALTER CLUSTER TRUST CLOCK")
 	awaitRowCount(t, c, "d.t", 1)
 	await(t, "the alarm clears", func() bool { return !raised() })
+}
+
+// A host that boots with a dead battery must not reject the rows of devices that know the time.
+func TestClockInDoubtRejectsNoFutureRow(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "", "").Start()
+	awaitServing(t, a)
+	query(t, dial(t, a), "CREATE DATABASE d VGROUPS 1")
+	query(t, dial(t, a), "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	programs.Await(t, "the host has saved the time", func() bool {
+		_, err := os.Stat(filepath.Join(a.Dir, "data", "clock"))
+		return err == nil
+	})
+
+	bootWithClock(t, a, -30*24*time.Hour)
+	query(t, dial(t, a), fmt.Sprintf("INSERT INTO d.t VALUES (%d, 1)", time.Now().UnixMilli()))
 }

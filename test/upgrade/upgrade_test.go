@@ -46,6 +46,7 @@ func TestRollingUpgrade(t *testing.T) {
 		"held values":      upgradeHeldValues,
 		"alarms on values": upgradeAlarms,
 		"pipes":            upgradePipes,
+		"future rows":      upgradeFutureLimit,
 		"tools":            mixTools,
 		"seals":            mixSeals,
 	} {

@@ -228,8 +228,7 @@ func deferDiscarded(err error, total *ingest.DiscardError, out *response) error 
 	if !ok {
 		return err
 	}
-	total.Reason = cmp.Or(total.Reason, part.Reason)
-	total.Discarded += part.Discarded
+	total.Merge(part)
 	out.IsUpdate = true
 	out.AffectedRows += part.Stored
 	return nil

@@ -97,6 +97,24 @@ func (g *Guard) Trusted() hlc.Timestamp {
 	return hlc.At(now.Add(g.state.Load().Trusted() - g.clock.offsetOf(now)))
 }
 
+// InDoubt reports whether this host's clock may be wrong by more than hlc.MaxJump: it has jumped that far, the median
+// overrules it, or no other host confirms it while one contradicts it.
+func (g *Guard) InDoubt() bool {
+	now := g.clock.Now()
+	hasJumped := g.jump.Load() != nil || (g.state.Load().Trusted()-g.clock.offsetOf(now)).Abs() > hlc.MaxJump
+	if hasJumped || now.Sub(g.clock.wall()).Abs() > hlc.MaxJump {
+		return true
+	}
+
+	others := *g.clock.lastReadings.Load()
+	for host := range others {
+		if g.clock.Skew(host).Abs() <= hlc.MaxJump {
+			return false
+		}
+	}
+	return len(others) > 0
+}
+
 // Observe reports that an independent clock shows t now.
 func (g *Guard) Observe(t time.Time) {
 	other := g.clock.offsetOf(t)

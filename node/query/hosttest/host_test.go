@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -74,6 +75,7 @@ func (h *host) newGateway(pageBytes int) *query.Engine {
 	s.Access = access.New(cluster, s.Router, c.MaxWait, log)
 	s.Writer = ingest.New(ingest.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
+		MaxFuture: func(*meta.View) (time.Duration, bool) { return 0, true },
 	})
 	return query.New(c, cluster, s, log)
 }
