@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -50,7 +50,7 @@ func (s *Stream) maySuspend(f *Failure) bool {
 
 // suspend adds a suspension, which is saved before the next batch.
 func (s *Stream) suspend(now time.Duration, latest id.Index, f *Failure) {
-	x := Suspension{Table: sql.Truncate(f.Table, catalog.MaxNameBytes), First: s.ScannedIndex + 1, Last: latest}
+	x := Suspension{Table: printable.Truncate(f.Table, catalog.MaxNameBytes), First: s.ScannedIndex + 1, Last: latest}
 	if s.last.Action == Compare {
 		x.First = s.ResyncStart.Index
 	}
@@ -64,7 +64,7 @@ func (s *Stream) suspend(now time.Duration, latest id.Index, f *Failure) {
 }
 
 func (s *Stream) setConflict(f *Failure) {
-	s.Conflict = sql.Truncate(f.Text, maxConflictText)
+	s.Conflict = printable.Truncate(f.Text, maxConflictText)
 }
 
 // onProbed starts a resync if the conflict of the first suspension has ended. Otherwise it moves that

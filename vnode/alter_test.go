@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -30,8 +31,8 @@ func TestInsertAcrossAlters(t *testing.T) {
 	if _, late := v.submit(t.Context(), w); err != nil || late != nil {
 		t.Fatal(err, late)
 	}
-	wantLines(t, scanText(t, v, scanRequest{Table: "p"}), "p 1 3 "+valueText(sql.Value{}))
-	if got := v.Table("p").Tags(); !slices.Equal(got, append(ints(2), sql.Value{})) {
+	wantLines(t, scanText(t, v, scanRequest{Table: "p"}), "p 1 3 "+valueText(col.Value{}))
+	if got := v.Table("p").Tags(); !slices.Equal(got, append(ints(2), col.Value{})) {
 		t.Errorf("got tags %v, want 2 and NULL", got)
 	}
 	if err := v.Visit(t.Context(), scan.Query{Name: "st", SchemaHash: schemaHash, Columns: []string{"v"}}, scan.Visitor{}); !errors.Is(err, fault.ErrSchemaChanged) {
@@ -60,7 +61,7 @@ func TestNumberedChangesRunOnce(t *testing.T) {
 
 // alterAndDeleteOps holds one Alter and one Delete.
 var alterAndDeleteOps = []op.Op{
-	op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered: op.Numbered{Number: 3, Floor: 2}},
+	op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Tag: true, Column: col.Column{Name: "x"}, NewName: "z"}, Numbered: op.Numbered{Number: 3, Floor: 2}},
 	op.Delete{Table: "st", Stable: true, Range: block.Range{From: -5, To: 9}, Rows: 7, Numbered: op.Numbered{Number: 4, Floor: 2}, Filtered: true, TableIDs: []catalog.ObjectID{3, 1 << 30}},
 }
 

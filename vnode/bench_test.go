@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -47,9 +47,9 @@ func benchVnode(b *testing.B, n int) (*Vnode, *testLog) {
 	b.Cleanup(func() { _ = v.Close() })
 	l.Replica = v
 	lead(b, v)
-	write(b, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	write(b, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
 	for i := range n {
-		write(b, v, op.CreateChild{Name: fmt.Sprint("d", i), Using: op.Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt, Int: int64(i % 10)}}}})
+		write(b, v, op.CreateChild{Name: fmt.Sprint("d", i), Using: op.Using{Stable: "st", Tags: []col.Value{{Type: col.TypeInt, Int: int64(i % 10)}}}})
 	}
 	return v, l
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -19,7 +19,7 @@ import (
 // scanColumn returns the values of the first column of req in ascending time, and counts its NULLs.
 func scanColumn(t *testing.T, v *Vnode, req scanRequest, needs func(int) bool) (values []string, nulls int) {
 	t.Helper()
-	must(t, v.Visit(t.Context(), req.Query(t, v), scan.Visitor{Needs: needs, Rows: func(rows *sql.Rows) error {
+	must(t, v.Visit(t.Context(), req.Query(t, v), scan.Visitor{Needs: needs, Rows: func(rows *col.Rows) error {
 		for i, ts := range rows.Timestamps {
 			if value := rows.Columns[0].Value(i); value.IsNull() {
 				nulls++
@@ -103,7 +103,7 @@ func TestColumnTimesAreKept(t *testing.T) {
 	flushAndCompact(t, a.stays)
 	wantSkipped("after a compaction", a.stays, true)
 
-	write(t, a.stays, op.Insert{Tables: []op.TableRows{{Table: "t1", Rows: repeated(intColumn("added"), sql.Value{Int: 7}, 1, 3, 1)}}})
+	write(t, a.stays, op.Insert{Tables: []op.TableRows{{Table: "t1", Rows: repeated(intColumn("added"), col.Value{Int: 7}, 1, 3, 1)}}})
 	values, _ := scanColumn(t, a.stays, scanRequest{Table: "t1", Columns: []string{"added"}, Descending: true}, needsFirstColumn)
 	wantLines(t, values, fmt.Sprint(testNow.UnixMilli()+3, "=7"))
 }

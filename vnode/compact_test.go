@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -30,14 +30,14 @@ import (
 func trickle(t *testing.T, cfg Config, s testrows.Signal, tables, requests, flushEvery int) (*Vnode, *testLog) {
 	var clock atomic.Int64
 	clock.Store(testNow.UnixNano())
-	cfg.Precision = sql.Nanosecond
+	cfg.Precision = col.Nanosecond
 	log, rng := &testLog{}, rand.New(rand.NewPCG(1, 1))
 	v, err := Open(cfg, 0, log, func() time.Time { return time.Unix(0, clock.Load()) }, slog.New(slog.DiscardHandler))
 	must(t, err)
 	t.Cleanup(func() { must(t, v.Close()) })
 	log.Replica = v
 	lead(t, v)
-	var data []*sql.Rows
+	var data []*col.Rows
 	var insert op.Insert
 	for i := range tables {
 		data = append(data, s.Rows(rng, requests, int64(time.Second)))
@@ -174,7 +174,7 @@ func TestSharedSectionIsRepaired(t *testing.T) {
 		other := openTest(t, cfg, nil)
 		catchUp(t, other, log)
 		modifyFile(t, rowFiles(t, v)[0], flipAt(100)) // within the write times of s0
-		ignore := func(*catalog.Table, *sql.Rows) error { return nil }
+		ignore := func(*catalog.Table, *col.Rows) error { return nil }
 		if err := scanRows(t, v, scanRequest{Table: "s3"}, ignore); !errors.Is(err, fault.ErrDamaged) {
 			t.Fatalf("got %v, want ErrDamaged", err)
 		}
@@ -203,7 +203,7 @@ func TestRecordedCompactStore(t *testing.T) {
 func summarizedRows(t *testing.T, v *Vnode) (n int) {
 	must(t, v.Visit(t.Context(), scanRequest{Table: "t"}.Query(t, v), scan.Visitor{
 		Block: func(b *scan.Summary) bool { n += b.Rows; return true },
-		Rows:  func(*sql.Rows) error { return nil },
+		Rows:  func(*col.Rows) error { return nil },
 	}))
 	return n
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -17,7 +17,7 @@ import (
 func TestReadConcurrentWithAlter(t *testing.T) {
 	for name, read := range map[string]func(v *Vnode, pick func(*catalog.Table) bool) (int64, error){
 		"scan": func(v *Vnode, pick func(*catalog.Table) bool) (rows int64, err error) {
-			err = scanRows(t, v, scanRequest{Table: "st", Tables: pick}, func(_ *catalog.Table, r *sql.Rows) error {
+			err = scanRows(t, v, scanRequest{Table: "st", Tables: pick}, func(_ *catalog.Table, r *col.Rows) error {
 				rows += int64(r.Len())
 				return nil
 			})
@@ -29,14 +29,14 @@ func TestReadConcurrentWithAlter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			v, _ := leader(t, testConfig(t.TempDir()))
-			write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+			write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
 			row := func(at float64) op.Insert {
-				using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+				using := &op.Using{Stable: "st", Tags: []col.Value{{}}}
 				return op.Insert{Tables: []op.TableRows{{Table: "a", Using: using, Rows: numbers(at, 1, 1)}}}
 			}
 			write(t, v, row(0))
 			rows, err := read(v, func(*catalog.Table) bool {
-				write(t, v, addColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt}))
+				write(t, v, addColumn("st", true, col.Column{Name: "more", Type: col.TypeInt}))
 				write(t, v, row(1))
 				return true
 			})

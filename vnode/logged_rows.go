@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -244,7 +244,7 @@ func (w *loggedWriter) findTable(c *catalog.Catalog, r *op.LoggedRows) (op.Table
 
 	schema := s.Schema()
 	table.SchemaHash = schema.Hash()
-	table.Using = &op.Using{Stable: s.Name, Tags: make([]sql.Value, len(schema.Tags())), TTLDays: r.TTLDays}
+	table.Using = &op.Using{Stable: s.Name, Tags: make([]col.Value, len(schema.Tags())), TTLDays: r.TTLDays}
 	for i := range table.Using.Tags {
 		if slot := schema.Slot(i); slot < len(r.Tags) { // otherwise the tag was added later
 			table.Using.Tags[i] = r.Tags[slot]
@@ -264,7 +264,7 @@ func mentionsOf(table op.TableRows, c *scan.Cursor, isLive func(row int) bool) (
 		}
 	}
 
-	subsets := map[string]*sql.Rows{} // all rows of c with only some columns, by the value of named
+	subsets := map[string]*col.Rows{} // all rows of c with only some columns, by the value of named
 	named := make([]byte, len(c.Values.Columns))
 	for row := range c.Values.Len() {
 		if !isLive(row) {
@@ -305,8 +305,8 @@ func hasWrittenNull(c *scan.Cursor) bool {
 }
 
 // withColumns returns the columns of rows whose element of named is not zero. It copies no values.
-func withColumns(rows *sql.Rows, named []byte) *sql.Rows {
-	subset := &sql.Rows{Timestamps: rows.Timestamps}
+func withColumns(rows *col.Rows, named []byte) *col.Rows {
+	subset := &col.Rows{Timestamps: rows.Timestamps}
 	for j := range named {
 		if named[j] != 0 {
 			subset.Columns = append(subset.Columns, rows.Columns[j])

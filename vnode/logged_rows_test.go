@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -169,7 +170,7 @@ func TestLoggedRowsCreateChildAfterTagsChange(t *testing.T) {
 	storeLogged(t, f.master.Vnode, rows)
 
 	p := f.master.Vnode.Table("p")
-	expect.Equal(t, []sql.Value{p.Schema().Tag(p, 0), p.Schema().Tag(p, 1)}, append(ints(2), sql.Value{}))
+	expect.Equal(t, []col.Value{p.Schema().Tag(p, 0), p.Schema().Tag(p, 1)}, append(ints(2), col.Value{}))
 }
 
 // A backup's rows each have their own version.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -23,16 +23,16 @@ const (
 
 var fieldPerSensor = vtest.SensorFields(sensorFields)
 
-var createSensors = op.CreateStable{Name: "st", Columns: fieldPerSensor, Tags: []sql.Column{intColumn("id")}}
+var createSensors = op.CreateStable{Name: "st", Columns: fieldPerSensor, Tags: []col.Column{intColumn("id")}}
 
 // sensorRows returns n random rows for each table. Table i has only the field of sensor i+shift.
 func sensorRows(first, n, shift int) (in op.Insert) {
 	rng := rand.New(rand.NewPCG(1, uint64(first)))
 	for i := range sensorTables {
-		rows := sql.NewRows(fieldPerSensor[2+i+shift:][:1], n)
+		rows := col.NewRows(fieldPerSensor[2+i+shift:][:1], n)
 		for row := range n {
 			rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli()+int64(first+row))
-			rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: rng.Float64()})
+			rows.Columns[0].AppendValue(col.Value{Type: col.TypeDouble, Float: rng.Float64()})
 		}
 		in.Tables = append(in.Tables, op.TableRows{Table: fmt.Sprint("t", i), Rows: rows, Using: &op.Using{Stable: "st", Tags: vtest.Ints(int64(i))}})
 	}
@@ -84,7 +84,7 @@ func TestTrashPageOfSparseRows(t *testing.T) {
 		for j, first := range []int{100, 0} {
 			got, want := &batch.Rows.Columns[j], &sensorRows(first, 200, j).Tables[i].Rows.Columns[0]
 			for row := range 300 {
-				var value sql.Value
+				var value col.Value
 				if row >= first && row < first+200 {
 					value = want.Value(row - first)
 				}
@@ -125,18 +125,18 @@ func TestMergeOfHeadReportsMemory(t *testing.T) {
 	fields := fieldPerSensor[2:][:columns]
 	write(t, v, op.CreateStable{Name: "st", Columns: fieldPerSensor[:2+columns], Tags: createSensors.Tags})
 	for first := range blocks {
-		rows := sql.NewRows(fields, rowsPerBlock)
+		rows := col.NewRows(fields, rowsPerBlock)
 		for row := range rowsPerBlock {
 			rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli()+int64(first+row*blocks))
 			for j := range fields {
-				rows.Columns[j].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1})
+				rows.Columns[j].AppendValue(col.Value{Type: col.TypeDouble, Float: 1})
 			}
 		}
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows, Using: &op.Using{Stable: "st", Tags: vtest.Ints(1)}}}})
 	}
 	var held int64
 	must(t, v.Visit(t.Context(), scan.Query{Name: "t", Tables: []*catalog.Table{v.Table("t")}}, scan.Visitor{
-		Rows: func(*sql.Rows) error { return nil },
+		Rows: func(*col.Rows) error { return nil },
 		Held: func(bytes int64) { held = max(held, bytes) },
 	}))
 	if decoded := int64(8 * columns * rowsPerBlock * blocks); held < decoded/2 {
@@ -168,7 +168,7 @@ func TestScanOfPresentColumns(t *testing.T) {
 			values[j] += n
 		}
 		sign := -1
-		count := scan.Visitor{Rows: func(rows *sql.Rows) error {
+		count := scan.Visitor{Rows: func(rows *col.Rows) error {
 			for j, c := range rows.Columns {
 				for row := range rows.Len() {
 					if !c.Nulls.Get(row) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -20,7 +21,7 @@ import (
 
 // modelDetails holds the state of a table other than its rows.
 type modelDetails struct {
-	tags       map[string]sql.Value
+	tags       map[string]col.Value
 	tombstones []catalog.RangeTombstone // every DELETE
 }
 
@@ -35,7 +36,7 @@ func (d *modelDetails) deletedUpTo(ts int64) (newest block.Version) {
 
 // add creates a table.
 func (m *model) add(name string, u *op.Using) {
-	m.tables[name], m.details[name] = map[int64]modelRow{}, &modelDetails{tags: map[string]sql.Value{}}
+	m.tables[name], m.details[name] = map[int64]modelRow{}, &modelDetails{tags: map[string]col.Value{}}
 	if u != nil {
 		m.stables[u.Stable] = append(m.stables[u.Stable], name)
 		for i, tag := range m.tags[u.Stable] {
@@ -63,8 +64,8 @@ func (g *generator) anyOf(names []string) string {
 func (g *generator) using(stable string) *op.Using {
 	u := &op.Using{Stable: stable}
 	for _, tag := range g.tags[stable] {
-		values, n := sql.Values{Column: tag}, g.rng.Int64N(3)
-		values.AppendValue(sql.Value{Type: tag.Type, Int: n, Float: float64(n), Text: fmt.Sprint(n)})
+		values, n := col.Values{Column: tag}, g.rng.Int64N(3)
+		values.AppendValue(col.Value{Type: tag.Type, Int: n, Float: float64(n), Text: fmt.Sprint(n)})
 		u.Tags = append(u.Tags, values.Value(0))
 	}
 	return u
@@ -75,7 +76,7 @@ func (g *generator) setTag() {
 	if name := g.anyOf(g.stables[stable]); name != "" {
 		i := g.rng.IntN(len(g.tags[stable]))
 		tag, value := g.tags[stable][i].Name, g.using(stable).Tags[i]
-		write(g.t, g.v, op.SetTags{Table: name, Names: []string{tag}, Tags: []sql.Value{value}})
+		write(g.t, g.v, op.SetTags{Table: name, Names: []string{tag}, Tags: []col.Value{value}})
 		g.details[name].tags[tag] = value
 	}
 }
@@ -139,7 +140,7 @@ func (m *model) deleteRange(table string, e catalog.RangeTombstone) (rows int64)
 		if ts < e.From || ts >= e.To {
 			continue
 		}
-		maps.DeleteFunc(row.values, func(c string, _ sql.Value) bool { return !row.cells[c].NewerThan(e.UpTo) })
+		maps.DeleteFunc(row.values, func(c string, _ col.Value) bool { return !row.cells[c].NewerThan(e.UpTo) })
 		if rows++; !row.v.NewerThan(e.UpTo) {
 			delete(m.tables[table], ts)
 		}
@@ -172,12 +173,12 @@ func (g *generator) alter() {
 		refused, want, list = len(list) == 1, fault.ErrCannotDrop, slices.Delete(list, i, i+1)
 	case sql.AlterModify:
 		if convert = !x.Tag && x.Column.Type.Integer(); convert {
-			x.Column.Type = sql.TypeDouble
+			x.Column.Type = col.TypeDouble
 			refused, list[i] = false, x.Column
 			break
 		}
 		x.Column.Length++
-		refused, want, list[i] = x.Column.Type != sql.TypeVarchar, fault.ErrNotWider, x.Column
+		refused, want, list[i] = x.Column.Type != col.TypeVarchar, fault.ErrNotWider, x.Column
 	case sql.AlterRename:
 		x.NewName, list[i].Name = fresh, fresh
 	}
@@ -212,7 +213,7 @@ func (g *generator) checkDefinitions(v *Vnode) {
 	g.t.Helper()
 	for name := range g.tables {
 		t, tags := v.Table(name), g.tags[g.stableOf(name)]
-		var values []sql.Value
+		var values []col.Value
 		for _, tag := range tags {
 			values = append(values, g.details[name].tags[tag.Name])
 		}

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -34,15 +34,15 @@ var (
 type model struct {
 	tables  map[string]map[int64]modelRow
 	stables map[string][]string
-	columns map[string][]sql.Column // of tables and super tables
+	columns map[string][]col.Column // of tables and super tables
 	trash   []*modelTrashed
-	tags    map[string][]sql.Column  // of super tables
+	tags    map[string][]col.Column  // of super tables
 	details map[string]*modelDetails // of tables
 }
 
 type modelRow struct {
 	v      block.Version // of its newest write
-	values map[string]sql.Value
+	values map[string]col.Value
 	cells  map[string]block.Version // of the values
 }
 
@@ -73,19 +73,19 @@ type generator struct {
 	model
 }
 
-var modelColumns = []sql.Column{
-	{Name: "a", Type: sql.TypeDouble}, {Name: "b", Type: sql.TypeBigInt}, {Name: "c", Type: sql.TypeVarchar, Length: 30},
+var modelColumns = []col.Column{
+	{Name: "a", Type: col.TypeDouble}, {Name: "b", Type: col.TypeBigInt}, {Name: "c", Type: col.TypeVarchar, Length: 30},
 }
 
 func newGenerator(t testing.TB, seed uint64, v *Vnode) *generator {
 	return &generator{t: t, rng: rand.New(rand.NewPCG(seed, 99)), v: v, model: model{
-		tables: map[string]map[int64]modelRow{}, stables: map[string][]string{}, columns: map[string][]sql.Column{},
-		tags: map[string][]sql.Column{}, details: map[string]*modelDetails{},
+		tables: map[string]map[int64]modelRow{}, stables: map[string][]string{}, columns: map[string][]col.Column{},
+		tags: map[string][]col.Column{}, details: map[string]*modelDetails{},
 	}}
 }
 
 // columnsOf returns the columns of a table.
-func (m *model) columnsOf(table string) []sql.Column {
+func (m *model) columnsOf(table string) []col.Column {
 	for stable, children := range m.stables {
 		if slices.Contains(children, table) {
 			return m.columns[stable]
@@ -128,7 +128,7 @@ func (g *generator) createTable() {
 
 func (g *generator) createStable() {
 	name := fmt.Sprint("st", g.rng.IntN(2))
-	cmd := op.CreateStable{Name: name, Columns: tableColumns(modelColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
+	cmd := op.CreateStable{Name: name, Columns: tableColumns(modelColumns...), Tags: []col.Column{{Name: "tag", Type: col.TypeInt}}}
 	_, err := g.v.Write(g.t.Context(), op.Statement{Op: cmd})
 	_, exists := g.stables[name]
 	if exists = exists || g.tables[name] != nil; exists != (err != nil) {
@@ -230,7 +230,7 @@ func (g *generator) insert() {
 			if !v.NewerThan(details.deletedUpTo(ts)) {
 				continue
 			}
-			row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]block.Version{}}
+			row := modelRow{v: v, values: map[string]col.Value{}, cells: map[string]block.Version{}}
 			for j := range in.Rows.Columns {
 				c := &in.Rows.Columns[j]
 				row.values[c.Name], row.cells[c.Name] = c.Value(i), v
@@ -243,7 +243,7 @@ func (g *generator) insert() {
 // insertUsingOtherStable checks that an insert is refused if its table does not belong to
 // the super table of its USING clause.
 func (g *generator) insertUsingOtherStable(in op.TableRows) {
-	in.Rows = sql.NewRows(nil, 1)
+	in.Rows = col.NewRows(nil, 1)
 	in.Rows.Timestamps = append(in.Rows.Timestamps, max(testNow.UnixMilli(), g.oldest))
 	if _, err := g.v.Write(g.t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{in}}}); !errors.Is(err, fault.ErrOtherStable) {
 		g.t.Fatalf("insert into %s using %s: got %v, want %v", in.Table, in.Using.Stable, err, fault.ErrOtherStable)
@@ -262,7 +262,7 @@ func (g *generator) restore(in op.TableRows) {
 	table := g.tables[in.Table]
 	for i, ts := range in.Rows.Timestamps {
 		live, exists := table[ts]
-		row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]block.Version{}}
+		row := modelRow{v: v, values: map[string]col.Value{}, cells: map[string]block.Version{}}
 		for j := range in.Rows.Columns {
 			c := &in.Rows.Columns[j]
 			if _, has := live.values[c.Name]; !has && !c.Nulls.Get(i) {
@@ -276,13 +276,13 @@ func (g *generator) restore(in op.TableRows) {
 }
 
 // rows returns a few or many rows with a random subset of columns. They overlap earlier rows.
-func (g *generator) rows(columns []sql.Column) *sql.Rows {
-	columns = slices.DeleteFunc(slices.Clone(columns), func(sql.Column) bool { return g.rng.IntN(8) == 0 })
+func (g *generator) rows(columns []col.Column) *col.Rows {
+	columns = slices.DeleteFunc(slices.Clone(columns), func(col.Column) bool { return g.rng.IntN(8) == 0 })
 	n := 1
 	if g.rng.IntN(2) == 0 {
 		n += g.rng.IntN([]int{60, 700}[g.rng.IntN(2)])
 	}
-	r := sql.NewRows(columns, n)
+	r := col.NewRows(columns, n)
 	ts := testNow.UnixMilli() + g.rng.Int64N(20_000)
 	if g.rng.IntN(2) == 0 {
 		ts -= ts % 4000 // make overlaps likely
@@ -297,7 +297,7 @@ func (g *generator) rows(columns []sql.Column) *sql.Rows {
 				r.Columns[j].AppendNull()
 				continue
 			}
-			v := sql.Value{Type: columns[j].Type, Int: g.rng.Int64N(1000), Float: float64(g.rng.IntN(1000)) / 10, Text: fmt.Sprint(g.rng.IntN(50))}
+			v := col.Value{Type: columns[j].Type, Int: g.rng.Int64N(1000), Float: float64(g.rng.IntN(1000)) / 10, Text: fmt.Sprint(g.rng.IntN(50))}
 			r.Columns[j].AppendValue(v)
 		}
 	}
@@ -389,7 +389,7 @@ func (g *generator) checkVisit(v *Vnode, req scanRequest) {
 			}
 			return done
 		},
-		Rows: func(rows *sql.Rows) error {
+		Rows: func(rows *col.Rows) error {
 			g.checkBatch(q, rows, left[:min(rows.Len(), len(left))])
 			left = left[rows.Len():]
 			return nil
@@ -401,7 +401,7 @@ func (g *generator) checkVisit(v *Vnode, req scanRequest) {
 }
 
 // checkBatch compares a batch with the rows of the model at the given times.
-func (g *generator) checkBatch(q scan.Query, rows *sql.Rows, times []int64) {
+func (g *generator) checkBatch(q scan.Query, rows *col.Rows, times []int64) {
 	if rows.Len() == 0 || rows.Len() > scan.BatchRows || !slices.Equal(rows.Timestamps, times) {
 		g.t.Fatalf("%+v: got a batch with the timestamps %v, want %v", q, rows.Timestamps, times)
 	}

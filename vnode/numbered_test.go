@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -17,7 +17,7 @@ import (
 func TestNumbered(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	stable := func(name string, number, floor uint64) op.CreateStable {
-		tags := []sql.Column{{Name: "x", Type: sql.TypeInt}}
+		tags := []col.Column{{Name: "x", Type: col.TypeInt}}
 		return op.CreateStable{Name: name, Columns: tableColumns(sensorColumns...), Tags: tags, Numbered: op.Numbered{Number: number, Floor: floor}}
 	}
 	try := func(cmd op.Op) error {

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/powercut"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -42,10 +42,10 @@ func cutEntry(index id.Index) consensus.Entry {
 	}
 	switch {
 	case index == 1:
-		cmd := op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
+		cmd := op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}}
 		add(cmd.Kind(), op.Append(nil, cmd))
 	case index <= 1+cutTables:
-		tags := []sql.Value{{Type: sql.TypeInt, Int: int64(index)}}
+		tags := []col.Value{{Type: col.TypeInt, Int: int64(index)}}
 		cmd := op.CreateChild{Name: fmt.Sprint("d", index), Using: op.Using{Stable: "st", Tags: tags}, StableID: 1 << catalog.PositionBits}
 		add(cmd.Kind(), op.Append(nil, cmd))
 	default:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -18,25 +19,25 @@ import (
 
 func refuseAll(int64, bool) (func(), error) { return nil, fault.ErrCatalogFull }
 
-func columnsOfType(prefix string, n int, t sql.Type, length int) (list []sql.Column) {
+func columnsOfType(prefix string, n int, t col.Type, length int) (list []col.Column) {
 	for i := range n {
-		list = append(list, sql.Column{Name: fmt.Sprint(prefix, i), Type: t, Length: length})
+		list = append(list, col.Column{Name: fmt.Sprint(prefix, i), Type: t, Length: length})
 	}
 	return list
 }
 
 func stableWithTags(tags int) op.CreateStable {
-	return op.CreateStable{Name: "s", Columns: createPumps.Columns, Tags: columnsOfType("t", tags, sql.TypeVarchar, 16000/tags-2)}
+	return op.CreateStable{Name: "s", Columns: createPumps.Columns, Tags: columnsOfType("t", tags, col.TypeVarchar, 16000/tags-2)}
 }
 
-func textTags(n, bytes int) (tags []sql.Value) {
+func textTags(n, bytes int) (tags []col.Value) {
 	for range n {
-		tags = append(tags, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", bytes)})
+		tags = append(tags, col.Value{Type: col.TypeVarchar, Text: strings.Repeat("x", bytes)})
 	}
 	return tags
 }
 
-func insertUsing(table string, tags []sql.Value) op.Insert {
+func insertUsing(table string, tags []col.Value) op.Insert {
 	return op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: tags}, Rows: pump(1, 1, 1).Tables[0].Rows}}}
 }
 
@@ -44,7 +45,7 @@ func insertUsing(table string, tags []sql.Value) op.Insert {
 // cover the estimate, and a restart arrives at the same estimate.
 func TestCatalogBytesMatchHeap(t *testing.T) {
 	sample.SkipBulk(t)
-	wide := tableColumns(columnsOfType("column", 1000, sql.TypeInt, 4)...)
+	wide := tableColumns(columnsOfType("column", 1000, col.TypeInt, 4)...)
 	for _, c := range []struct {
 		name         string
 		tables, tags int
@@ -100,7 +101,7 @@ func TestStatementsAtCatalogLimit(t *testing.T) {
 		return op.CreateChild{Name: name, Using: op.Using{Stable: "s", Tags: tag}, IfNotExists: ifNotExists}
 	}
 	alter := func(action sql.AlterAction, column string) op.Alter {
-		return op.Alter{Name: "plain", Alteration: sql.Alteration{Action: action, Column: sql.Column{Name: column, Type: sql.TypeInt, Length: 4}, NewName: "w"}}
+		return op.Alter{Name: "plain", Alteration: sql.Alteration{Action: action, Column: col.Column{Name: column, Type: col.TypeInt, Length: 4}, NewName: "w"}}
 	}
 	s.run(stableWithTags(1), op.CreateTable{Name: "plain", Columns: createPumps.Columns})
 	first := op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: child("old", false)}
@@ -171,7 +172,7 @@ func TestPipeWaitsAtCatalogLimit(t *testing.T) {
 		"child":       insertUsing("new", textTags(1, 1)),
 		"plain table": op.CreateTable{Name: "new", Columns: createPumps.Columns},
 		"super table": createPumps,
-		"column":      op.Alter{Name: "s", Stable: true, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "w", Type: sql.TypeInt, Length: 4}}},
+		"column":      op.Alter{Name: "s", Stable: true, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: col.Column{Name: "w", Type: col.TypeInt, Length: 4}}},
 		"longer tag":  op.SetTags{Table: "old", Names: []string{"t0"}, Tags: textTags(1, 100)},
 	} {
 		t.Run(name, func(t *testing.T) {

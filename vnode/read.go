@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -227,7 +227,7 @@ func (v *Vnode) digest(ctx context.Context) (sum scan.Digest, err error) {
 type TrashedRows struct {
 	Table  *catalog.Table
 	Schema *catalog.Schema // of Rows; a child table has the current schema of its super table
-	Rows   *sql.Rows       // may omit absent columns, if a super table has many
+	Rows   *col.Rows       // may omit absent columns, if a super table has many
 	More   bool            // later rows may follow
 }
 

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
@@ -16,9 +16,9 @@ import (
 // rows, a range tombstone and a table with two series.
 func recordedStore(t *testing.T) *Vnode {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	insert := func(table string, rows *sql.Rows) {
-		write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: rows}}})
+	write(t, v, op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
+	insert := func(table string, rows *col.Rows) {
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: []col.Value{{}}}, Rows: rows}}})
 	}
 	for i := range 70 {
 		insert(fmt.Sprint("d", i), numbers(1, float64(i), 1))

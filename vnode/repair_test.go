@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -94,7 +94,7 @@ var pairImage struct {
 func writePairImage(t *testing.T) {
 	p := &replicaPair{T: t, b: openTest(t, testConfig(t.TempDir()), nil)}
 	p.a, p.log = leader(t, testConfig(t.TempDir()))
-	write(t, p.a, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	write(t, p.a, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
 	for half := range 2 {
 		p.insert(0, half*pairRows/2, pairRows/2)
 		for i := 1; i < pairTables; i++ {
@@ -142,7 +142,7 @@ func withReplicaPair(t *testing.T, test func(*replicaPair)) {
 }
 
 func (p *replicaPair) insert(table, from, n int) {
-	rows, using := testrows.Noisy(n), &op.Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt}}}
+	rows, using := testrows.Noisy(n), &op.Using{Stable: "st", Tags: []col.Value{{Type: col.TypeInt}}}
 	for i := range rows.Timestamps {
 		rows.Timestamps[i] = testNow.UnixMilli() + int64(from+i)
 	}
@@ -160,7 +160,7 @@ func (p *replicaPair) kill() {
 }
 
 func (p *replicaPair) read(table string, span block.Range) error {
-	return scanRows(p, p.a, scanRequest{Table: table, Range: span}, func(*catalog.Table, *sql.Rows) error { return nil })
+	return scanRows(p, p.a, scanRequest{Table: table, Range: span}, func(*catalog.Table, *col.Rows) error { return nil })
 }
 
 var corruptions = map[string]func([]byte) []byte{
@@ -394,7 +394,7 @@ func TestVisitRepeatsNoCallbackAfterRepair(t *testing.T) {
 			must(p, p.a.Visit(p.Context(), scanRequest{Table: "st", Columns: []string{}, Descending: descending}.Query(p, p.a), scan.Visitor{
 				Table: func(i int) block.Range { table = i; once("start", 0); return block.Range{}.OrAllTime() },
 				Block: func(b *scan.Summary) bool { once("summary", b.First); return false },
-				Rows:  func(r *sql.Rows) error { rows += int64(r.Len()); return nil },
+				Rows:  func(r *col.Rows) error { rows += int64(r.Len()); return nil },
 			}))
 			if want := mustDigest(p, p.b).Rows; rows != want {
 				p.Errorf("got %d rows, want %d", rows, want)

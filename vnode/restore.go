@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -91,8 +91,8 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 // the existing rows that would gain nothing. The result is valid for the returned schema hash.
 // It removes the timestamps of deleted and expired rows from saved.
 func (v *Vnode) absentCells(
-	ctx context.Context, table string, rows *sql.Rows, saved map[int64]block.Version,
-) (out *sql.Rows, schemaHash catalog.SchemaHash, err error) {
+	ctx context.Context, table string, rows *col.Rows, saved map[int64]block.Version,
+) (out *col.Rows, schemaHash catalog.SchemaHash, err error) {
 	times := rows.Timestamps
 	if len(times) == 0 {
 		return rows, schemaHash, nil

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -19,8 +19,8 @@ import (
 // most tables the declared lengths imply the limit, and this code does not run. In the others, writes
 // of different columns at one timestamp add up, so the leader reads the stored rows first.
 
-func hasText(rows *sql.Rows) bool {
-	return slices.ContainsFunc(rows.Columns, func(c sql.Values) bool { return len(c.Data) > 0 })
+func hasText(rows *col.Rows) bool {
+	return slices.ContainsFunc(rows.Columns, func(c col.Values) bool { return len(c.Data) > 0 })
 }
 
 // submitWideRows is submit for an insert that could make a row too large. Such inserts take turns, so
@@ -55,7 +55,7 @@ func (v *Vnode) checkRowLimit(ctx context.Context, table string, mentions []*op.
 	if t := v.Table(table); t != nil && len(times) > 0 {
 		q := scan.Query{Name: table, Tables: []*catalog.Table{t}, Range: block.Range{From: times[0], To: times[len(times)-1] + 1}}
 		for _, c := range t.Schema().Live() {
-			if c.Type.Storage() == sql.StoreBytes {
+			if c.Type.Storage() == col.StoreBytes {
 				q.Columns = append(q.Columns, c.Name)
 			}
 		}
@@ -99,7 +99,7 @@ func (s rowSizes) addNew(t *op.TableRows) {
 	}
 }
 
-func (s rowSizes) addStored(rows *sql.Rows) error {
+func (s rowSizes) addStored(rows *col.Rows) error {
 	for row, ts := range rows.Timestamps {
 		if _, changes := s.bytes[ts]; !changes {
 			continue

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -20,9 +20,9 @@ func TestLongestRow(t *testing.T) {
 	blob := blobColumn("b")
 	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(blob)})
 	put := func(size int) error {
-		rows := sql.NewRows([]sql.Column{blob}, 1)
+		rows := col.NewRows([]col.Column{blob}, 1)
 		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
-		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeBlob, Text: strings.Repeat("a", size)})
+		rows.Columns[0].AppendValue(col.Value{Type: col.TypeBlob, Text: strings.Repeat("a", size)})
 		return insertUnchecked(t, v, "x", rows)
 	}
 	for range 8 {
@@ -47,10 +47,10 @@ func TestLongestRow(t *testing.T) {
 // snapshot.
 func TestRowLongerThanABlock(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	blobs := []sql.Column{blobColumn("a"), blobColumn("b"), blobColumn("c")}
+	blobs := []col.Column{blobColumn("a"), blobColumn("b"), blobColumn("c")}
 	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(blobs...)})
 	for i, c := range blobs {
-		rows := sql.NewRows(blobs[i:i+1], 1)
+		rows := col.NewRows(blobs[i:i+1], 1)
 		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
 		rows.Columns[0].AppendText(strings.Repeat(c.Name, block.MaxBytes-13))
 		must(t, insertUnchecked(t, v, "x", rows))
@@ -72,16 +72,16 @@ func TestRowLongerThanABlock(t *testing.T) {
 // The limit counts the stored texts of a row that an insert does not replace.
 func TestRowLimitAddsUpWrites(t *testing.T) {
 	const full, length = 8, catalog.MaxRowTextBytes / 8
-	columns := make([]sql.Column, full+1)
+	columns := make([]col.Column, full+1)
 	for i := range columns {
-		columns[i] = sql.Column{Name: fmt.Sprint("c", i), Type: sql.TypeVarchar, Length: length}
+		columns[i] = col.Column{Name: fmt.Sprint("c", i), Type: col.TypeVarchar, Length: length}
 	}
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(columns...), Tags: createPumps.Tags})
 	put := func(column, bytes int, at int64, want error) {
 		t.Helper()
 		in := pump()
-		in.Tables[0].Rows = repeated(columns[column], sql.Value{Text: strings.Repeat("x", bytes)}, 1, at, 1)
+		in.Tables[0].Rows = repeated(columns[column], col.Value{Text: strings.Repeat("x", bytes)}, 1, at, 1)
 		if _, err := v.Write(t.Context(), op.Statement{Op: in}); !errors.Is(err, want) {
 			t.Errorf("column %d at %d: got %v, want %v", column, at, err, want)
 		}

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -28,12 +28,12 @@ func TestRun(t *testing.T) {
 		}
 	})
 	v.LeaderChanged(1, id.UUID{1}, true)
-	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
 	const writers, each = 8, 1024
 	var writing sync.WaitGroup
 	for w := range writers {
 		writing.Go(func() {
-			in := op.TableRows{Table: fmt.Sprint("d", w), Using: &op.Using{Stable: "st", Tags: []sql.Value{{}}}}
+			in := op.TableRows{Table: fmt.Sprint("d", w), Using: &op.Using{Stable: "st", Tags: []col.Value{{}}}}
 			for i := range each {
 				in.Rows = numbers(float64(i), float64(i), float64(w))
 				if _, err := v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: uint64(w*each + i + 1)}, Op: op.Insert{Tables: []op.TableRows{in}}}); err != nil {
@@ -55,7 +55,7 @@ func TestRun(t *testing.T) {
 			_, err1 := v.Digest(t.Context())
 			_, err2 := checkpoint(v)
 			values := map[string]int64{} // all rows of a table have the same value
-			err3 := scanRows(t, v, scanRequest{Table: "st", Columns: []string{"n"}}, func(table *catalog.Table, rows *sql.Rows) error {
+			err3 := scanRows(t, v, scanRequest{Table: "st", Columns: []string{"n"}}, func(table *catalog.Table, rows *col.Rows) error {
 				for i, n := range rows.Columns[0].Ints {
 					if want, ok := values[table.Name]; ok && n != want || rows.Columns[0].Nulls.Get(i) {
 						return fmt.Errorf("table %s: got %v, want %d", table.Name, rows.Columns[0].Value(i), want)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -14,8 +15,8 @@ import (
 func TestSchemaHash(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, op.CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)})
-	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	write(t, v, op.CreateChild{Name: "c", Using: op.Using{Stable: "st", Tags: []sql.Value{{}}}})
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
+	write(t, v, op.CreateChild{Name: "c", Using: op.Using{Stable: "st", Tags: []col.Value{{}}}})
 	old, super := v.Table("t").Schema().Hash(), v.Stable("st").Schema().Hash()
 	if child := v.Table("c").Schema().Hash(); old == super || child != super {
 		t.Errorf("schema hashes of a table, a super table and its child: %d, %d, %d", old, super, child)
@@ -24,7 +25,7 @@ func TestSchemaHash(t *testing.T) {
 	if _, err := v.Write(t.Context(), insert); err != nil {
 		t.Fatal(err)
 	}
-	write(t, v, addColumn("t", false, sql.Column{Name: "more", Type: sql.TypeInt}))
+	write(t, v, addColumn("t", false, col.Column{Name: "more", Type: col.TypeInt}))
 	if r, err := v.Write(t.Context(), insert); err != nil || r.Rows != 1 {
 		t.Errorf("a repetition: got %+v, %v", r, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -34,7 +34,7 @@ func BenchmarkLargeCatalog(b *testing.B) {
 	cfg := testConfig(b.TempDir())
 	v, _ := leader(b, cfg)
 	write(b, v, stableWithTags(10))
-	host := func(i int) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: fmt.Sprint("host_", i%tables)} }
+	host := func(i int) col.Value { return col.Value{Type: col.TypeVarchar, Text: fmt.Sprint("host_", i%tables)} }
 	for first := 0; first < tables; first += 1000 {
 		var cmd op.Insert
 		for i := first; i < first+1000; i++ {

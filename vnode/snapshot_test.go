@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/test/support/wait"
@@ -452,7 +452,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 	old := mustSnapshot(t, to)
 	was := mustDigest(t, to)
 	read := func(first func()) (rows int64, err error) {
-		err = scanRows(t, to, scanRequest{Table: "st"}, func(_ *catalog.Table, r *sql.Rows) error {
+		err = scanRows(t, to, scanRequest{Table: "st"}, func(_ *catalog.Table, r *col.Rows) error {
 			if rows == 0 {
 				first()
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -106,7 +107,7 @@ func TestStatementsThatAnEarlierEntryInvalidates(t *testing.T) {
 
 func TestExtendStables(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	more := []sql.Column{intColumn("w")}
+	more := []col.Column{intColumn("w")}
 	create := func(name string) op.Extension {
 		return op.Extension{Name: name, Create: true, Columns: tableColumns(more...), Tags: createPumps.Tags}
 	}
@@ -150,7 +151,7 @@ func TestConfigCheck(t *testing.T) {
 		func(c *Config) { c.QueueBytes = -1 },
 	} {
 		cfg := testConfig("dir")
-		cfg.Precision = sql.Nanosecond
+		cfg.Precision = col.Nanosecond
 		must(t, cfg.Check())
 		if spoil(&cfg); cfg.Check() == nil {
 			t.Errorf("configuration %d is accepted", i)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -164,9 +164,9 @@ func (g *generator) checkTrash(v *Vnode) {
 // The super table was recreated with a child a, and a plain table now has the name c.
 func droppedAndRecreated(t *testing.T) (*Vnode, *testLog) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	create := op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
+	create := op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "tag", Type: col.TypeInt}}}
 	insert := func(table string, rows int) {
-		write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: testrows.Noisy(rows)}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: []col.Value{{}}}, Rows: testrows.Noisy(rows)}}})
 	}
 	write(t, v, create)
 	for _, table := range []string{"a", "b", "c"} {
@@ -291,7 +291,7 @@ func TestTrashFormats(t *testing.T) {
 // The pages of a dropped object have each of its rows once, and no others.
 func TestTrashPages(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	long := op.TableRows{Table: "p", Rows: repeated(sensorColumns[1], sql.Value{}, scan.BatchRows+1, 1, 1)}
+	long := op.TableRows{Table: "p", Rows: repeated(sensorColumns[1], col.Value{}, scan.BatchRows+1, 1, 1)}
 	other := pump(1, 1, 1)
 	other.Tables[0].Table = "q"
 	writeEach(t, v, createPumps, pump(), other, op.Insert{Tables: []op.TableRows{long}}, createSensor("d"), insertInto("d", 1, 1, 1, 2, 2, 2))

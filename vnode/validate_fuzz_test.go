@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -27,17 +27,17 @@ const (
 	fuzzSources
 )
 
-var mixedColumns = []sql.Column{
-	{Name: "n", Type: sql.TypeSmallInt}, {Name: "x", Type: sql.TypeFloat}, {Name: "s", Type: sql.TypeNChar, Length: 8},
+var mixedColumns = []col.Column{
+	{Name: "n", Type: col.TypeSmallInt}, {Name: "x", Type: col.TypeFloat}, {Name: "s", Type: col.TypeNChar, Length: 8},
 }
 
 // mixedRows returns rows with NULLs, aggregates and a dictionary.
-func mixedRows(n int) *sql.Rows {
-	rows := sql.NewRows(mixedColumns, n)
+func mixedRows(n int) *col.Rows {
+	rows := col.NewRows(mixedColumns, n)
 	for i := range n {
 		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli()+int64(i*i))
-		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeSmallInt, Int: int64(i)})
-		rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeFloat, Float: float64(i) / 4})
+		rows.Columns[0].AppendValue(col.Value{Type: col.TypeSmallInt, Int: int64(i)})
+		rows.Columns[1].AppendValue(col.Value{Type: col.TypeFloat, Float: float64(i) / 4})
 		rows.Columns[2].AppendText([]string{"on", "öff"}[i%2])
 	}
 	rows.Columns[1].Nulls.Set(1)
@@ -54,7 +54,7 @@ func fuzzTarget(t testing.TB) *site {
 
 // restoreSeed returns the payload of a frame of a backup. It is not compressed, so that mutations reach the tables.
 func restoreSeed(t testing.TB) []byte {
-	table := func(name string, rows *sql.Rows) backup.Table {
+	table := func(name string, rows *col.Rows) backup.Table {
 		return backup.Table{Name: name, Time: tableColumns()[0], Rows: rows, HLCTimes: make([]hlc.Timestamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
 	}
 	child := table("p", numbers(1, 1, 1, 2, 2, 2))
@@ -120,7 +120,7 @@ func FuzzValidator(tf *testing.F) {
 		f.Add(source, input)
 	}
 	_, _, recorded := firstDelivery(f)
-	blocks := [][]byte{blockOf(mixedRows(40), 3), blockOf(mixedRows(1), 3), blockOf(repeated(mixedColumns[0], sql.Value{}, 20, 0, 3), 3)}
+	blocks := [][]byte{blockOf(mixedRows(40), 3), blockOf(mixedRows(1), 3), blockOf(repeated(mixedColumns[0], col.Value{}, 20, 0, 3), 3)}
 	for _, source := range []uint8{fromPipe, fromResync} {
 		add(source, recorded.Payload)
 		add(source, craftedDelivery(tableColumns(mixedColumns...), []string{"t"}, blocks...).Payload)

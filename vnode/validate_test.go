@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -23,13 +24,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-func blobColumn(name string) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeBlob, Length: 4 << 20}
+func blobColumn(name string) col.Column {
+	return col.Column{Name: name, Type: col.TypeBlob, Length: 4 << 20}
 }
 
 // insertUnchecked inserts one row without checking its values. The store supports BLOB
 // values, but the validator refuses them, as SQL does.
-func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error {
+func insertUnchecked(t *testing.T, v *Vnode, table string, row *col.Rows) error {
 	t.Helper()
 	in, p := v.newInserter(nil), target{}
 	defer in.release()
@@ -46,16 +47,16 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 	return err
 }
 
-var longText = sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 8000}
+var longText = col.Column{Name: "s", Type: col.TypeVarchar, Length: 8000}
 
 // blockOf encodes rows as the first columns of a schema with the given number of columns. It
 // ignores the size limits of a block.
-func blockOf(rows *sql.Rows, columns int) []byte {
+func blockOf(rows *col.Rows, columns int) []byte {
 	return new(block.Encoder).AppendSparseRows(nil, &block.SparseRows{Rows: rows}, columns, 0, rows.Len(), 1, nil)
 }
 
 // craftedDelivery returns a delivery of plain tables that share their columns. The first gets the blocks.
-func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) delta.Delivery {
+func craftedDelivery(columns []col.Column, tables []string, blocks ...[]byte) delta.Delivery {
 	written := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}
 	var p op.PipeBatchWriter
 	def := &op.SchemaDef{Schema: catalog.NewSchema(columns, nil, 0, written.HLCTime)}
@@ -96,7 +97,7 @@ func wantRefused(t *testing.T, s *site, source string, send func() error) {
 }
 
 // wantBlocksRefused sends blocks for a table with these columns through a pipe and through a split.
-func wantBlocksRefused(t *testing.T, columns []sql.Column, blocks ...[]byte) (sink *site) {
+func wantBlocksRefused(t *testing.T, columns []col.Column, blocks ...[]byte) (sink *site) {
 	t.Helper()
 	_, sink = newSites(t)
 	_, err := sink.Deliver(craftedDelivery(columns, []string{"t"}))
@@ -116,29 +117,29 @@ func wantBlocksRefused(t *testing.T, columns []sql.Column, blocks ...[]byte) (si
 
 func TestEverySourceRefusesValuesThatSQLRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
-		sql.Column
-		value sql.Value
+		col.Column
+		value col.Value
 	}{
-		"NaN":           {sql.Column{Type: sql.TypeDouble}, sql.Value{Float: math.NaN()}},
-		"infinity":      {sql.Column{Type: sql.TypeDouble}, sql.Value{Float: math.Inf(-1)}},
-		"FLOAT":         {sql.Column{Type: sql.TypeFloat}, sql.Value{Float: 1e300}},
-		"BOOL":          {sql.Column{Type: sql.TypeBool}, sql.Value{Int: 2}},
-		"TINYINT":       {sql.Column{Type: sql.TypeTinyInt}, sql.Value{Int: 128}},
-		"INT UNSIGNED":  {sql.Column{Type: sql.TypeUInt}, sql.Value{Int: -1}},
-		"long VARCHAR":  {sql.Column{Type: sql.TypeVarchar, Length: 2}, sql.Value{Text: "abc"}},
-		"long NCHAR":    {sql.Column{Type: sql.TypeNChar, Length: 2}, sql.Value{Text: "abc"}},
-		"invalid UTF-8": {sql.Column{Type: sql.TypeNChar, Length: 2}, sql.Value{Text: "\xff"}},
-		"BLOB":          {blobColumn(""), sql.Value{Text: "a"}},
+		"NaN":           {col.Column{Type: col.TypeDouble}, col.Value{Float: math.NaN()}},
+		"infinity":      {col.Column{Type: col.TypeDouble}, col.Value{Float: math.Inf(-1)}},
+		"FLOAT":         {col.Column{Type: col.TypeFloat}, col.Value{Float: 1e300}},
+		"BOOL":          {col.Column{Type: col.TypeBool}, col.Value{Int: 2}},
+		"TINYINT":       {col.Column{Type: col.TypeTinyInt}, col.Value{Int: 128}},
+		"INT UNSIGNED":  {col.Column{Type: col.TypeUInt}, col.Value{Int: -1}},
+		"long VARCHAR":  {col.Column{Type: col.TypeVarchar, Length: 2}, col.Value{Text: "abc"}},
+		"long NCHAR":    {col.Column{Type: col.TypeNChar, Length: 2}, col.Value{Text: "abc"}},
+		"invalid UTF-8": {col.Column{Type: col.TypeNChar, Length: 2}, col.Value{Text: "\xff"}},
+		"BLOB":          {blobColumn(""), col.Value{Text: "a"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.Name, c.value.Type = "x", c.Type
 			for _, n := range []int{1, 20} {
 				rows := repeated(c.Column, c.value, n, 0, 1)
 				s := wantBlocksRefused(t, tableColumns(c.Column), blockOf(rows, 1))
-				s.run(op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{c.Column}})
+				s.run(op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{c.Column}})
 				for _, cmd := range []op.Op{
 					op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}},
-					op.CreateChild{Name: "c", Using: op.Using{Stable: "st", Tags: []sql.Value{c.value}}},
+					op.CreateChild{Name: "c", Using: op.Using{Stable: "st", Tags: []col.Value{c.value}}},
 				} {
 					wantRefused(t, s, fmt.Sprintf("%T", cmd), func() error { _, err := s.Write(t.Context(), op.Statement{Op: cmd}); return err })
 				}
@@ -148,11 +149,11 @@ func TestEverySourceRefusesValuesThatSQLRefuses(t *testing.T) {
 }
 
 func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
-	number := sql.Column{Name: "n", Type: sql.TypeInt}
-	text := func(name string, length int) sql.Column {
-		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+	number := col.Column{Name: "n", Type: col.TypeInt}
+	text := func(name string, length int) col.Column {
+		return col.Column{Name: name, Type: col.TypeVarchar, Length: length}
 	}
-	for name, columns := range map[string][]sql.Column{
+	for name, columns := range map[string][]col.Column{
 		"a\tb":           {number},
 		"a`b":            {number},
 		"\xff":           {number},
@@ -162,7 +163,7 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 		"no length":      {text("a", 0)},
 		"too long":       {text("a", 65518)},
 		"too wide":       {text("a", 40000), text("b", 40000)},
-		"JSON column":    {{Name: "j", Type: sql.TypeJSON, Length: 16 << 10}},
+		"JSON column":    {{Name: "j", Type: col.TypeJSON, Length: 16 << 10}},
 		"too many":       append(widestColumns()[1:], number),
 		"only timestamp": {},
 	} {
@@ -190,30 +191,30 @@ func TestStatementsThatApplyCannotDecodeAreRefused(t *testing.T) {
 
 func TestRestoreRefusesDuplicateNames(t *testing.T) {
 	_, s := newSites(t)
-	tag, value := []sql.Column{{Name: "g", Type: sql.TypeInt}}, sql.Value{Type: sql.TypeInt}
+	tag, value := []col.Column{{Name: "g", Type: col.TypeInt}}, col.Value{Type: col.TypeInt}
 	s.run(op.CreateStable{Name: "a", Columns: tableColumns(sensorColumns...), Tags: tag}, op.CreateStable{Name: "b", Columns: tableColumns(sensorColumns...), Tags: tag})
-	under := func(stable string) *op.Using { return &op.Using{Stable: stable, Tags: []sql.Value{value}} }
+	under := func(stable string) *op.Using { return &op.Using{Stable: stable, Tags: []col.Value{value}} }
 	twice := numbers(1, 1, 1)
 	twice.Columns[1] = twice.Columns[0]
 	for name, tables := range map[string][]op.TableRows{
 		"table":  {{Table: "x", Using: under("a"), Rows: numbers(1, 1, 1)}, {Table: "x", Using: under("b"), Rows: numbers(1, 1, 1)}},
 		"column": {{Table: "x", Using: under("a"), Rows: twice}},
-		"tag":    {{Table: "x", Using: &op.Using{Stable: "a", TagNames: []string{"g", "g"}, Tags: []sql.Value{value, value}}, Rows: numbers(1, 1, 1)}},
+		"tag":    {{Table: "x", Using: &op.Using{Stable: "a", TagNames: []string{"g", "g"}, Tags: []col.Value{value, value}}, Rows: numbers(1, 1, 1)}},
 	} {
 		wantRefused(t, s, name, func() error { return s.Restore(t.Context(), tables) })
 	}
 }
 
 func TestMalformedBlocksAreRefused(t *testing.T) {
-	c := sql.Column{Name: "n", Type: sql.TypeBigInt}
-	unsorted := repeated(c, sql.Value{}, 3, 0, 2)
+	c := col.Column{Name: "n", Type: col.TypeBigInt}
+	unsorted := repeated(c, col.Value{}, 3, 0, 2)
 	unsorted.Timestamps[1] += 5
-	wrongSum := blockOf(repeated(c, sql.Value{Int: 1}, 20, 0, 1), 1)
+	wrongSum := blockOf(repeated(c, col.Value{Int: 1}, 20, 0, 1), 1)
 	wrongSum[len(wrongSum)-5]++ // the last byte of the directory
-	good := blockOf(repeated(c, sql.Value{}, 3, 0, 1), 1)
+	good := blockOf(repeated(c, col.Value{}, 3, 0, 1), 1)
 	for name, encoded := range map[string][]byte{
 		"unsorted":  blockOf(unsorted, 1),
-		"year 3000": blockOf(repeated(c, sql.Value{}, 1, catalog.MaxTimestamp(sql.Millisecond), 1), 1),
+		"year 3000": blockOf(repeated(c, col.Value{}, 1, catalog.MaxTimestamp(col.Millisecond), 1), 1),
 		"wrong sum": wrongSum,
 		"truncated": good[:len(good)-1],
 	} {
@@ -222,15 +223,15 @@ func TestMalformedBlocksAreRefused(t *testing.T) {
 }
 
 func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
-	text, wide := sql.Value{Text: strings.Repeat("x", 8000)}, widestColumns()
+	text, wide := col.Value{Text: strings.Repeat("x", 8000)}, widestColumns()
 	for name, c := range map[string]struct {
-		columns []sql.Column
+		columns []col.Column
 		blocks  [][]byte
 	}{
 		"dictionary":        {tableColumns(longText), [][]byte{blockOf(repeated(longText, text, 2000, 0, 1), 1)}},
-		"absent columns":    {wide, [][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), sql.NarrowColumns-1)}},
-		"many dictionaries": {tableColumns(longText), slices.Repeat([][]byte{blockOf(repeated(longText, sql.Value{Text: text.Text[:50]}, 4096, 0, 1), 1)}, 200)},
-		"many constants":    {wide[:2], slices.Repeat([][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), 1)}, 1000)},
+		"absent columns":    {wide, [][]byte{blockOf(repeated(wide[1], col.Value{}, block.MaxRows, 0, 1), sql.NarrowColumns-1)}},
+		"many dictionaries": {tableColumns(longText), slices.Repeat([][]byte{blockOf(repeated(longText, col.Value{Text: text.Text[:50]}, 4096, 0, 1), 1)}, 200)},
+		"many constants":    {wide[:2], slices.Repeat([][]byte{blockOf(repeated(wide[1], col.Value{}, block.MaxRows, 0, 1), 1)}, 1000)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if n := allocated(func() { wantBlocksRefused(t, c.columns, c.blocks...) }); n > 48<<20 {
@@ -251,7 +252,7 @@ func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
 func TestOverlappingBlocksFillTheHead(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	write(t, v, op.CreateTable{Name: "t", Columns: tableColumns(longText)})
-	text, blocks := sql.Value{Text: strings.Repeat("x", 8000)}, 330
+	text, blocks := col.Value{Text: strings.Repeat("x", 8000)}, 330
 	for i := range int64(blocks) { // each overlaps only blocks that are 20 or more before it
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(longText, text, 32, i%20*1000+i/20, 20)}}})
 	}
@@ -265,13 +266,13 @@ func TestOverlappingBlocksFillTheHead(t *testing.T) {
 
 // compressibleTables fills tables with rows whose decoded size exceeds the limit of one statement.
 func compressibleTables(s *site) {
-	wide, longest := widestColumns(), sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 65517}
+	wide, longest := widestColumns(), col.Column{Name: "s", Type: col.TypeVarchar, Length: 65517}
 	s.run(op.CreateTable{Name: "wide", Columns: wide}, op.CreateTable{Name: "texts", Columns: tableColumns(longText)},
 		op.CreateTable{Name: "longest", Columns: tableColumns(longest)})
 	s.run(op.Insert{Tables: []op.TableRows{
-		{Table: "wide", Rows: repeated(wide[7], sql.Value{Int: 7}, 400, 0, 1)},
-		{Table: "texts", Rows: repeated(longText, sql.Value{Text: strings.Repeat("x", 400)}, 90_000, 0, 1)},
-		{Table: "longest", Rows: repeated(longest, sql.Value{Text: strings.Repeat("x", longest.Length)}, 20, 0, 1)},
+		{Table: "wide", Rows: repeated(wide[7], col.Value{Int: 7}, 400, 0, 1)},
+		{Table: "texts", Rows: repeated(longText, col.Value{Text: strings.Repeat("x", 400)}, 90_000, 0, 1)},
+		{Table: "longest", Rows: repeated(longest, col.Value{Text: strings.Repeat("x", longest.Length)}, 20, 0, 1)},
 	}})
 }
 
@@ -299,17 +300,17 @@ func TestLongBlockIsSplitForWiderSink(t *testing.T) {
 	_, s := newSites(t)
 	wide := widestColumns()
 	s.run(op.CreateTable{Name: "t", Columns: wide})
-	done, err := s.Deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
+	done, err := s.Deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], col.Value{Int: 7}, 400, 0, 1), 1)))
 	if got := scanText(t, s.Vnode, scanRequest{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
 		t.Errorf("got %+v, %v and %d rows, want 400", done, err, len(got))
 	}
 }
 
 // retiredSchema returns a schema with n retirements of columns that it does not have.
-func retiredSchema(columns []sql.Column, n int) *catalog.Schema {
+func retiredSchema(columns []col.Column, n int) *catalog.Schema {
 	s := catalog.NewSchema(columns, nil, 0, hlc.At(testNow))
 	for i := range n {
-		gone := catalog.Field{Column: sql.Column{Name: fmt.Sprint("r", i), Type: sql.TypeInt, Length: 4}, Role: catalog.RoleColumn, Incarnation: catalog.Incarnation{Since: 1}}
+		gone := catalog.Field{Column: col.Column{Name: fmt.Sprint("r", i), Type: col.TypeInt, Length: 4}, Role: catalog.RoleColumn, Incarnation: catalog.Incarnation{Since: 1}}
 		s.Naming.Retired = append(s.Naming.Retired, catalog.Retirement{Field: gone, Next: catalog.Incarnation{Since: hlc.Timestamp(2 + i)}})
 	}
 	return s
@@ -356,7 +357,7 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	must(t, err)
 	var narrow []*catalog.Schema
 	for i := range mentions {
-		narrow = append(narrow, retiredSchema([]sql.Column{tableColumns()[0], {Name: fmt.Sprint("x", i), Type: sql.TypeInt, Length: 4}}, 0))
+		narrow = append(narrow, retiredSchema([]col.Column{tableColumns()[0], {Name: fmt.Sprint("x", i), Type: col.TypeInt, Length: 4}}, 0))
 	}
 	width := func() int { return len(sink.Table("t").Schema().Columns) }
 	before := width()

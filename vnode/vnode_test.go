@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -29,22 +30,22 @@ func TestWriteAndScan(t *testing.T) {
 
 func TestSuperTable(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	tags := []sql.Column{{Name: "site", Type: sql.TypeVarchar, Length: 8}, {Name: "floor", Type: sql.TypeInt}}
+	tags := []col.Column{{Name: "site", Type: col.TypeVarchar, Length: 8}, {Name: "floor", Type: col.TypeInt}}
 	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: tags})
-	north, south := sql.Value{Type: sql.TypeVarchar, Text: "north"}, sql.Value{Type: sql.TypeVarchar, Text: "south"}
-	write(t, v, op.CreateChild{Name: "b", Using: op.Using{Stable: "st", TagNames: []string{"site"}, Tags: []sql.Value{north}}})
+	north, south := col.Value{Type: col.TypeVarchar, Text: "north"}, col.Value{Type: col.TypeVarchar, Text: "south"}
+	write(t, v, op.CreateChild{Name: "b", Using: op.Using{Stable: "st", TagNames: []string{"site"}, Tags: []col.Value{north}}})
 	write(t, v, op.Insert{Tables: []op.TableRows{
 		{Table: "b", Rows: numbers(1, 1, 1)},
-		{Table: "a", Rows: numbers(2, 2, 2), Using: &op.Using{Stable: "st", Tags: []sql.Value{south, {Type: sql.TypeInt, Int: 3}}}},
+		{Table: "a", Rows: numbers(2, 2, 2), Using: &op.Using{Stable: "st", Tags: []col.Value{south, {Type: col.TypeInt, Int: 3}}}},
 	}})
 	wantLines(t, scanText(t, v, scanRequest{Table: "st"}), "a 2 2 2", "b 1 1 1")
 	onlyNorth := func(t *catalog.Table) bool { return t.Tags()[0] == north }
 	wantLines(t, scanText(t, v, scanRequest{Table: "st", Tables: onlyNorth}), "b 1 1 1")
 
-	write(t, v, addColumn("st", true, sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 4}))
+	write(t, v, addColumn("st", true, col.Column{Name: "s", Type: col.TypeVarchar, Length: 4}))
 	write(t, v, alterPumps(sql.AlterDrop, false, "v"))
 	wantLines(t, scanText(t, v, scanRequest{Table: "b"}), "b 1 1 NULL")
-	write(t, v, op.SetTags{Table: "b", Names: []string{"floor"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 5}}})
+	write(t, v, op.SetTags{Table: "b", Names: []string{"floor"}, Tags: []col.Value{{Type: col.TypeInt, Int: 5}}})
 	if got := v.Table("b").Tags(); got[0] != north || got[1].Int != 5 {
 		t.Errorf("got tags %v", got)
 	}
@@ -64,10 +65,10 @@ func TestStatementErrors(t *testing.T) {
 	write(t, v, op.CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)})
 	old := numbers(0, 1, 1)
 	old.Timestamps[0] -= int64(3651 * 24 * time.Hour / time.Millisecond)
-	long := sql.NewRows([]sql.Column{{Name: "s", Type: sql.TypeVarchar}}, 1)
+	long := col.NewRows([]col.Column{{Name: "s", Type: col.TypeVarchar}}, 1)
 	long.Timestamps = append(long.Timestamps, testNow.UnixMilli())
 	long.Columns[0].AppendBytes([]byte("too long"))
-	write(t, v, op.CreateTable{Name: "texts", Columns: tableColumns(sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 4})})
+	write(t, v, op.CreateTable{Name: "texts", Columns: tableColumns(col.Column{Name: "s", Type: col.TypeVarchar, Length: 4})})
 	for _, c := range []struct {
 		name string
 		op   op.Op
@@ -95,8 +96,8 @@ func TestStatementErrors(t *testing.T) {
 // The tables that one statement creates are distinct, and rows for the same table are combined.
 func TestInsertSeveralTables(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
+	using := &op.Using{Stable: "st", Tags: []col.Value{{}}}
 	if _, err := v.Write(t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: "st", Using: using, Rows: numbers(1, 1, 1)}}}}); !errors.Is(err, fault.ErrStableExists) {
 		t.Errorf("a child with the name of its super table: got %v, want %v", err, fault.ErrStableExists)
 	}
@@ -131,7 +132,7 @@ func TestVersionedRowsWrittenTwice(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	for _, origin := range []id.Cluster{9, testCluster} {
-		for _, rows := range []*sql.Rows{numbers(1, 1, 1, 2, 2, 2, 3, 3, 3), numbers(1, 1, 1)} {
+		for _, rows := range []*col.Rows{numbers(1, 1, 1, 2, 2, 2, 3, 3, 3), numbers(1, 1, 1)} {
 			write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows, Origin: origin, HLCTime: hlc.At(testNow)}}})
 			wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
 		}
@@ -340,8 +341,8 @@ func countKeys(t testing.TB, v *Vnode, prefix byte) int {
 func TestDroppedTablesAreRemoved(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
-	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
+	using := &op.Using{Stable: "st", Tags: []col.Value{{}}}
 	for _, name := range []string{"a", "b", "c"} {
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}}})
 	}

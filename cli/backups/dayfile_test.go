@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -33,8 +33,8 @@ func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup
 		if known[d.Digest] {
 			continue
 		}
-		table := backup.Table{Name: "t", Continued: true, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
-		table.Rows = sql.NewRows([]sql.Column{{Name: "n", Type: sql.TypeInt, Length: 4}}, 0)
+		table := backup.Table{Name: "t", Continued: true, Time: col.Column{Name: "ts", Type: col.TypeTimestamp, Length: 8}}
+		table.Rows = col.NewRows([]col.Column{{Name: "n", Type: col.TypeInt, Length: 4}}, 0)
 		table.HLCTimes, table.Origins = make([]hlc.Timestamp, d.Rows), make([]id.Cluster, d.Rows)
 		for i := range int64(d.Rows) {
 			table.Rows.Timestamps = append(table.Rows.Timestamps, d.Start().UnixMilli()+i)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -29,7 +30,7 @@ type restoreState struct {
 	tool         *Tool
 	selection    Selection
 	ready        map[string]bool               // target databases known to exist, by their name in the cluster
-	precisions   map[string]sql.Precision      // of the target databases
+	precisions   map[string]col.Precision      // of the target databases
 	failed       map[string]error              // databases that could not be created, by their name in the backup
 	defined      map[sql.TableName]bool        // super tables that were queued
 	vgroups      []backup.PartSummary          // restored vgroups
@@ -52,7 +53,7 @@ type restoreState struct {
 	queued    []*sql.CreateTable       // super tables that must be created before the next rows
 	database  string                   // target database
 	apiPath   string                   // where frames are posted
-	precision sql.Precision            // of the backup
+	precision col.Precision            // of the backup
 	senders   *errgroup.Group          // the goroutines that post frames; nil between vgroups
 	defining  bool                     // they may be posting definitions of tables
 	sendCtx   context.Context          //nolint:containedctx // the context of senders
@@ -78,7 +79,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		stables:      map[string]backup.Stable{},
 		lacksDegrade: map[string]*sql.AlterDatabase{},
 		found:        map[string]bool{},
-		precisions:   map[string]sql.Precision{},
+		precisions:   map[string]col.Precision{},
 		changes:      map[string]bool{},
 		defined:      map[sql.TableName]bool{},
 		failed:       map[string]error{},

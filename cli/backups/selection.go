@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -45,7 +46,7 @@ func (sel *Selection) includesDay(d backup.Day) bool {
 }
 
 // span returns From and To as timestamps.
-func (sel *Selection) span(p sql.Precision) (from, to int64) {
+func (sel *Selection) span(p col.Precision) (from, to int64) {
 	from, to = math.MinInt64, math.MaxInt64
 	if !sel.From.IsZero() {
 		from = p.Of(sel.From)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -38,7 +39,7 @@ func (cfg config) checkSeries(ctx context.Context, c *client.Client, log io.Writ
 
 // tagsInUse returns the names of the tags of a super table, or none if it has no child table.
 func tagsInUse(ctx context.Context, c *client.Client, table sql.TableName) (names []string, _ error) {
-	quote := func(s string) string { return sql.Value{Type: sql.TypeVarchar, Text: s}.SQL() }
+	quote := func(s string) string { return col.Value{Type: col.TypeVarchar, Text: s}.SQL() }
 	children, err := c.Query(ctx, fmt.Sprintf(
 		"SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND stable_name = %s LIMIT 1",
 		quote(table.Database), quote(table.Name)))

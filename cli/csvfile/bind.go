@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -17,7 +18,7 @@ import (
 
 // binding assigns a field to a column.
 type binding struct {
-	sql.Column
+	col.Column
 	field int
 	isTag bool
 	isNew bool // the table lacks the column
@@ -38,7 +39,7 @@ func (h *header) noColumn(s schema, field int) error {
 
 // hasDeviceTags reports whether s is a super table with another tag than the placeholder.
 func (s schema) hasDeviceTags() bool {
-	return slices.ContainsFunc(s.columns[len(s.columns)-s.tags:], func(tag sql.Column) bool {
+	return slices.ContainsFunc(s.columns[len(s.columns)-s.tags:], func(tag col.Column) bool {
 		return s.super && tag.Name != fit.PlaceholderTag
 	})
 }
@@ -165,7 +166,7 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 			"list the table's columns in the order of the file, with %s", plain, text, b.renameFlags)
 	}
 	hasSignedColumn := func() bool {
-		return slices.ContainsFunc(b.schema.columns, func(c sql.Column) bool {
+		return slices.ContainsFunc(b.schema.columns, func(c col.Column) bool {
 			return c.Name != plain && signWord.ReplaceAllString(c.Name, "$4") == plain
 		})
 	}
@@ -187,7 +188,7 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 	}
 	name = freeName(name, b.taken)
 	b.taken[name] = true
-	b.bound[field] = binding{Column: sql.Column{Name: name}, field: field, isNew: true}
+	b.bound[field] = binding{Column: col.Column{Name: name}, field: field, isNew: true}
 	return nil
 }
 

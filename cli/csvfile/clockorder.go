@@ -3,7 +3,7 @@ package csvfile
 import (
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // When daylight saving time ends, an hour of local times occurs twice. This file tells the two hours
@@ -22,7 +22,7 @@ const changeMargin = 3 * time.Hour
 type clockChange struct{ At, Shift int64 }
 
 // changeNear returns the change of zone whose order a row at ts helps to show, or false if there is none.
-func changeNear(ts int64, zone *time.Location, p sql.Precision) (clockChange, bool) {
+func changeNear(ts int64, zone *time.Location, p col.Precision) (clockChange, bool) {
 	at := p.Time(ts).In(zone)
 	early := at.Add(-changeMargin)
 	_, before := early.Zone()

@@ -26,6 +26,7 @@ import (
 	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -45,7 +46,7 @@ const tbname = "tbname"
 
 // schema describes a table as the columns of a file.
 type schema struct {
-	columns []sql.Column // for a super table: tbname, the columns and the tags
+	columns []col.Column // for a super table: tbname, the columns and the tags
 	key     int          // index of the row's timestamp in columns
 	tags    int          // the number of tags
 	super   bool
@@ -53,12 +54,12 @@ type schema struct {
 }
 
 // newSchema returns the schema of a super table, or of another table if there are no tags.
-func newSchema(columns, tags []sql.Column) schema {
+func newSchema(columns, tags []col.Column) schema {
 	if len(tags) == 0 {
 		return schema{columns: columns}
 	}
-	name := sql.Column{Name: tbname, Type: sql.TypeNChar}
-	return schema{columns: slices.Concat([]sql.Column{name}, columns, tags), key: 1, tags: len(tags), super: true}
+	name := col.Column{Name: tbname, Type: col.TypeNChar}
+	return schema{columns: slices.Concat([]col.Column{name}, columns, tags), key: 1, tags: len(tags), super: true}
 }
 
 // fetchSchema returns the schema of j.Table. It needs only READ or INSERT on the table.
@@ -69,10 +70,10 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 	}
 	defer rows.Close()
 
-	var columns, tags []sql.Column
+	var columns, tags []col.Column
 	for rows.Next() {
 		switch c, isTag := parseColumn(rows.Row()); {
-		case c.Type == sql.TypeNull:
+		case c.Type == col.TypeNull:
 			return s, fmt.Errorf("column %q has an unknown type: upgrade tnode", c.Name)
 		case c.Name == tbname:
 			return s, fmt.Errorf("%s has a column or tag named tbname, which a file uses for table names: "+
@@ -96,13 +97,13 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 	return s, err
 }
 
-// parseColumn converts a row of DESCRIBE. The type is sql.TypeNull if it is unknown.
-func parseColumn(row []any) (c sql.Column, isTag bool) {
+// parseColumn converts a row of DESCRIBE. The type is col.TypeNull if it is unknown.
+func parseColumn(row []any) (c col.Column, isTag bool) {
 	if len(row) < 4 {
 		return c, false
 	}
 	c.Name = client.Text(row[0])
-	for t := range sql.TypeGeometry + 1 {
+	for t := range col.TypeGeometry + 1 {
 		if t.Valid() && t.String() == row[1] {
 			c.Type = t
 		}
@@ -129,6 +130,6 @@ func (j *Job) findTable(ctx context.Context) (created string, super bool, err er
 	return "", false, fmt.Errorf("%s is %w", j.Table, errNoTable)
 }
 
-func quoteText(s string) string { return sql.Value{Type: sql.TypeVarchar, Text: s}.SQL() }
+func quoteText(s string) string { return col.Value{Type: col.TypeVarchar, Text: s}.SQL() }
 
 func quoteName(name string) string { return (&sql.Ref{Name: name}).String() }

@@ -13,6 +13,7 @@ import (
 	_ "time/tzdata"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -96,7 +97,7 @@ func FuzzRecord(tf *testing.F) {
 }
 
 // literal converts a field for a database in milliseconds. It returns "" with an error.
-func literal(f Format, text string, c sql.Column, zone *time.Location) (string, error) {
+func literal(f Format, text string, c col.Column, zone *time.Location) (string, error) {
 	cells := cellReader{format: f, times: testTimes("", zone)}
 	v, err := cells.value(&notes{}, Field{Text: text}, &c)
 	if err != nil {
@@ -123,7 +124,7 @@ func FuzzLiteral(tf *testing.F) {
 			t.Fatal(err)
 		}
 		items := parsed.(*sql.Select).Items
-		if l, ok := items[0].Expr.(*sql.Literal); !ok || len(items) != 1 || c.Type == sql.TypeVarchar && l.Value.Text != text {
+		if l, ok := items[0].Expr.(*sql.Literal); !ok || len(items) != 1 || c.Type == col.TypeVarchar && l.Value.Text != text {
 			t.Errorf("%q became %s", text, literal)
 		}
 	})
@@ -131,10 +132,10 @@ func FuzzLiteral(tf *testing.F) {
 
 func TestLiteral(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
-	for typ, cases := range map[sql.Type]map[string]string{ // "" means rejected
-		sql.TypeTinyInt: {" 7 ": "7", "7,0": "7", "7,5": "", "128": "", "1.000": "", "1--": "", "null": "NULL"},
-		sql.TypeFloat:   {"1,5": "1.5", "1.500": "", "NaN": "", "inf": "", "1e39": "", "1_0": "", "0x1p2": ""},
-		sql.TypeTimestamp: {
+	for typ, cases := range map[col.Type]map[string]string{ // "" means rejected
+		col.TypeTinyInt: {" 7 ": "7", "7,0": "7", "7,5": "", "128": "", "1.000": "", "1--": "", "null": "NULL"},
+		col.TypeFloat:   {"1,5": "1.5", "1.500": "", "NaN": "", "inf": "", "1e39": "", "1_0": "", "0x1p2": ""},
+		col.TypeTimestamp: {
 			"2026-07-01 08:00": "1782885600000", "1700000000000": "1700000000000", "46204": "", "now": "",
 			"2026-03-29 02:30": "", "2026-10-25 02:30": "", "2026-10-25 03:00": "1792893600000",
 			"2026-10-25 02:30:00+02:00": "1792888200000",
@@ -142,7 +143,7 @@ func TestLiteral(t *testing.T) {
 		},
 	} {
 		for text, want := range cases {
-			if got, err := literal(Format{DecimalComma: true}, text, sql.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
+			if got, err := literal(Format{DecimalComma: true}, text, col.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
 				t.Errorf("%s %q: got %q and %v, want %q", typ, text, got, err, want)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -155,11 +156,11 @@ func (c *csvCodec) readDevice(fields []Field, trims bool) (_ *device, err error)
 }
 
 // plainText formats v without the quotes and exponents of SQL. It is part of the names of child tables.
-func plainText(v sql.Value) string {
+func plainText(v col.Value) string {
 	switch v.Type.Storage() {
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		return v.Text
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		return strconv.FormatFloat(v.Float, 'f', -1, 8*v.Type.Width())
 	}
 	return v.SQL()
@@ -276,9 +277,9 @@ func (c *csvCodec) fetchTags(ctx context.Context) error {
 }
 
 // tagText returns plainText for a cell of a result.
-func (c *csvCodec) tagText(cell any, tag sql.Column) string {
+func (c *csvCodec) tagText(cell any, tag col.Column) string {
 	text := client.Text(cell)
-	if tag.Type.Storage() == sql.StoreBytes {
+	if tag.Type.Storage() == col.StoreBytes {
 		return text
 	}
 	cells := cellReader{times: c.times}

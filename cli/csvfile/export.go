@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -29,9 +30,13 @@ func Export(ctx context.Context, j Job, from, to time.Time) error {
 		return err
 	}
 	e := newExporter(j, s, from, to)
+	var columns []string
+	for _, c := range s.columns {
+		columns = append(columns, sql.Declare(c))
+	}
 	e.out, err = j.openOutput(j.Path, identity{
 		Arguments: fmt.Sprintf("export %s, %s, time range %v", j.Table, j.Format, e.conditions),
-		Table:     fmt.Sprint(s.created, s.columns),
+		Table:     fmt.Sprint(s.created, columns),
 	})
 	if err != nil {
 		return err
@@ -101,14 +106,14 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 
 // exportItems returns the one or two expressions from which appendCell computes the value of c. A
 // plain column is not always enough, because results are sent as JSON.
-func exportItems(c sql.Column) []string {
+func exportItems(c col.Column) []string {
 	switch name := quoteName(c.Name); c.Type {
-	case sql.TypeVarchar: // may be invalid UTF-8; the extra character shows a value that was stored after the column was widened
+	case col.TypeVarchar: // may be invalid UTF-8; the extra character shows a value that was stored after the column was widened
 		chars := c.Length + 1
 		return []string{fmt.Sprintf("CAST(SUBSTR(%s, 1, %d) AS VARBINARY(%d))", name, chars, min(utf8.UTFMax*chars, maxVarcharBytes))}
-	case sql.TypeTimestamp: // may be outside the years of RFC 3339
+	case col.TypeTimestamp: // may be outside the years of RFC 3339
 		return []string{name, fmt.Sprintf("CAST(%s AS BIGINT)", name)}
-	case sql.TypeJSON: // decoding loses the order of keys, and confuses null with NULL
+	case col.TypeJSON: // decoding loses the order of keys, and confuses null with NULL
 		return []string{name, fmt.Sprintf("CAST(%s AS VARCHAR(%d))", name, c.Length)}
 	default:
 		return []string{name}
@@ -130,7 +135,7 @@ func (e *exporter) checkColumns(got []client.Column) error {
 	if !e.hasStar {
 		return nil
 	}
-	sameName := func(a client.Column, b sql.Column) bool { return a.Name == b.Name }
+	sameName := func(a client.Column, b col.Column) bool { return a.Name == b.Name }
 	if len(got) != e.width || !slices.EqualFunc(got[:len(e.columns)], e.columns, sameName) {
 		return fmt.Errorf("%s was altered: use --restart", e.Table)
 	}
@@ -255,17 +260,17 @@ func (e *exporter) appendCell(column int, first, last any) error {
 	switch t := e.columns[column].Type; {
 	case last == nil:
 		e.csv.Null()
-	case t == sql.TypeVarchar:
+	case t == col.TypeVarchar:
 		return e.appendVarchar(column, text)
-	case t == sql.TypeJSON && (isString || isNumber): // CAST converts these
+	case t == col.TypeJSON && (isString || isNumber): // CAST converts these
 		b, err := json.Marshal(first)
 		e.csv.Text(string(b))
 		return err
-	case t == sql.TypeTimestamp && strings.IndexByte(firstText, '-') == len("2006"):
+	case t == col.TypeTimestamp && strings.IndexByte(firstText, '-') == len("2006"):
 		e.csv.Value(csvformat.Time, firstText)
 	case t.Binary():
 		e.csv.Value(csvformat.Binary, text)
-	case t == sql.TypeNChar, t == sql.TypeJSON:
+	case t == col.TypeNChar, t == col.TypeJSON:
 		e.csv.Text(text)
 	default:
 		e.csv.Number(text)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -12,8 +13,8 @@ import (
 
 func TestExportedRows(t *testing.T) {
 	s := newSchema(
-		[]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeDouble}},
-		[]sql.Column{{Name: "k", Type: sql.TypeVarchar, Length: 2}})
+		[]col.Column{{Name: "ts", Type: col.TypeTimestamp}, {Name: "v", Type: col.TypeDouble}},
+		[]col.Column{{Name: "k", Type: col.TypeVarchar, Length: 2}})
 	job := Job{}
 	job.Format.Delimiter = ','
 	e := newExporter(job, s, time.Time{}, time.Time{})
@@ -40,7 +41,7 @@ func TestExportedRows(t *testing.T) {
 
 // CAST gives NULL for a text that is too long, which an export would write without an error.
 func TestExportSeesValueOfWidenedColumn(t *testing.T) {
-	column := sql.Column{Name: "note", Type: sql.TypeVarchar, Length: 2}
+	column := col.Column{Name: "note", Type: col.TypeVarchar, Length: 2}
 	for stored, want := range map[string]string{"a\xff": "a\xff", "abcdefghijklmnop": "abc", "😀😀😀😀": "😀😀😀"} {
 		q, err := sql.Parse("SELECT " + exportItems(column)[0])
 		if err != nil {
@@ -48,7 +49,7 @@ func TestExportSeesValueOfWidenedColumn(t *testing.T) {
 		}
 		item := sql.Rewrite(q.(*sql.Select).Items[0].Expr, func(e sql.Expr) sql.Expr {
 			if _, isColumn := e.(*sql.Ref); isColumn {
-				return &sql.Literal{Value: sql.Value{Type: sql.TypeVarchar, Text: stored}}
+				return &sql.Literal{Value: col.Value{Type: col.TypeVarchar, Text: stored}}
 			}
 			return nil
 		})
@@ -69,7 +70,7 @@ func FuzzExportedCell(tf *testing.F) {
 	f.Add("TIMESTAMP", "2026-03-01T08:00:00.000Z")
 	f.Fuzz(func(t *testing.T, typeName, text string) {
 		c, _ := parseColumn([]any{"c", typeName, "100", ""})
-		e := newExporter(Job{}, newSchema([]sql.Column{c}, nil), time.Time{}, time.Time{})
+		e := newExporter(Job{}, newSchema([]col.Column{c}, nil), time.Time{}, time.Time{})
 		if err := e.appendCell(0, text, text); err == nil && text != "" && len(e.csv.Bytes) == 0 {
 			t.Errorf("%s %q became NULL", typeName, text)
 		}

@@ -9,6 +9,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -129,7 +131,7 @@ func plainName(text string, i int) string {
 	if len(words) == 0 {
 		return fmt.Sprint("column", i+1)
 	}
-	return sql.Truncate(strings.Join(words, "_"), sql.MaxName-numberBytes)
+	return printable.Truncate(strings.Join(words, "_"), sql.MaxName-numberBytes)
 }
 
 // sign matches what tells A+ from A-. A hyphen between two words, or between two spaces, is no sign.
@@ -206,7 +208,7 @@ var (
 // selectTime sets h.time unless --time-column has. It takes the field that is named like the timestamp
 // of the table. Otherwise it takes the only field that looks like a time by its name or by its value in
 // sample, or the only date and time of day. columns starts with the timestamp.
-func (h *header) selectTime(columns []sql.Column, sample []Field) error {
+func (h *header) selectTime(columns []col.Column, sample []Field) error {
 	if len(h.time) > 0 {
 		return nil
 	}
@@ -281,9 +283,9 @@ func (h *header) checkNames() error {
 }
 
 // findColumn returns the index of a column, or -1. It ignores case if no name matches exactly.
-func findColumn(columns []sql.Column, name string) int {
-	if i := slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name }); i >= 0 {
+func findColumn(columns []col.Column, name string) int {
+	if i := slices.IndexFunc(columns, func(c col.Column) bool { return c.Name == name }); i >= 0 {
 		return i
 	}
-	return slices.IndexFunc(columns, func(c sql.Column) bool { return strings.EqualFold(c.Name, name) })
+	return slices.IndexFunc(columns, func(c col.Column) bool { return strings.EqualFold(c.Name, name) })
 }

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -30,7 +31,7 @@ func newTestImporter(t *testing.T, content []byte, o Options) (*importer, error)
 	os.WriteFile(path, content, 0o600)
 	m := &importer{Job: Job{Table: sql.TableName{Database: "d", Name: "t"}, Log: io.Discard}, Options: o}
 	m.times = testTimes(o.TimeFormat, cmp.Or(o.Zone, time.UTC))
-	m.db = database{precision: sql.Millisecond, zone: time.UTC}
+	m.db = database{precision: col.Millisecond, zone: time.UTC}
 	m.Rejects = path + ".rejected"
 	t.Cleanup(func() { m.summary.keys.close() })
 	var err error
@@ -484,9 +485,9 @@ func TestBind(t *testing.T) {
 		{"", "A– (kWh),Energy ↑,I≥,Temp – Inlet", "a_minus_kwh* energy_up* i_ge* temp_inlet*"},
 		{"energy_up", "Energy ↓", "energy_down*"},
 	} {
-		columns := []sql.Column{{Name: "ts"}}
+		columns := []col.Column{{Name: "ts"}}
 		for _, name := range strings.FieldsFunc(c.table, func(r rune) bool { return r == ',' }) {
-			columns = append(columns, sql.Column{Name: name})
+			columns = append(columns, col.Column{Name: name})
 		}
 		h, _ := newHeader(layout{header: parseHeaderFlag(c.header, ',')}, Options{}, &cellReader{})
 		bindings, err := h.bind(newSchema(columns, nil))

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -141,7 +142,7 @@ func (c *csvCodec) profile(fields []Field, d *device, line int64) error {
 		switch {
 		case b.isNew && !utf8.ValidString(f.Text):
 			return fmt.Errorf("line %d is not in UTF-8: %s", line, encodingAdvice)
-		case b.Type == sql.TypeNull:
+		case b.Type == col.TypeNull:
 			k, hasValue := p.add(&c.cells, f, line)
 			if hasValue && d != nil && len(c.identifying) > 0 {
 				p.noteDevice(&d.contents[i], k)
@@ -169,7 +170,7 @@ func (p *profile) noteDevice(c *content, k kind) {
 // add adds one field, and returns the kind of its value, if it has one.
 func (p *profile) add(cells *cellReader, f *Field, line int64) (_ kind, hasValue bool) {
 	text := strings.TrimSpace(f.Text)
-	if cells.isNull(f, sql.TypeDouble) {
+	if cells.isNull(f, col.TypeDouble) {
 		switch {
 		case !isNullWord(text) || slices.Contains(cells.nulls, text):
 		case f.quoted:
@@ -218,27 +219,27 @@ func (p *profile) isEmpty() bool { return p.values == 0 && !p.quotedNull && p.ba
 
 // column returns a type that holds all values. Integers become a DOUBLE unless that could round them,
 // because the next file may have fractions.
-func (p *profile) column(name string) sql.Column {
-	t := sql.TypeDouble
+func (p *profile) column(name string) col.Column {
+	t := col.TypeDouble
 	switch p.values {
 	case 0: // only the word NULL
 		return p.textColumn(name)
 	case p.count(kindInteger, kindFraction):
 	case p.count(kindInteger, kindLargeInteger):
-		t = sql.TypeBigInt
+		t = col.TypeBigInt
 	case p.count(kindBool) + p.bits:
-		t = sql.TypeBool
+		t = col.TypeBool
 	case p.count(kindInteger, kindFraction, kindBool): // doubt refuses it, unless --true and --false name the words
 	case p.count(kindTime):
-		t = sql.TypeTimestamp
+		t = col.TypeTimestamp
 	default:
 		return p.textColumn(name)
 	}
-	return sql.Column{Name: name, Type: t, Length: t.Width()}
+	return col.Column{Name: name, Type: t, Length: t.Width()}
 }
 
-func (p *profile) textColumn(name string) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: varcharLength(p.maxBytes)}
+func (p *profile) textColumn(name string) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: varcharLength(p.maxBytes)}
 }
 
 // varcharLength returns the length to declare for texts of up to maxBytes.
@@ -277,7 +278,7 @@ func (p *profile) doubt(cells *cellReader) error {
 	case p.numericDevices > 0 && p.text.count > 0 && (isText || len(words) == 0):
 		return fmt.Errorf("line %d has %q, which would make text of the numbers of other devices: %s",
 			p.text.line, p.text.text, stateAdvice)
-	case len(words) == 0, t == sql.TypeBool, isText && !t.Numeric():
+	case len(words) == 0, t == col.TypeBool, isText && !t.Numeric():
 		return nil
 	case quantities.count > 0 && p.count(kindCode) == 0:
 		return fmt.Errorf("line %d has %q, which would be stored as text: export the file with plain numbers, without units",
@@ -308,7 +309,7 @@ func nullFlags(words []sample) string {
 // inferTypes sets the types of the new columns in c.bindings, and removes those without values. It does
 // not alter the table. If doubt is not nil, the types should not be used without the user's decision.
 func (c *csvCodec) inferTypes() (doubt, err error) {
-	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool { return b.Type == sql.TypeNull && c.profiles[b.field].isEmpty() })
+	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool { return b.Type == col.TypeNull && c.profiles[b.field].isEmpty() })
 	for i, b := range c.bindings {
 		switch p := &c.profiles[b.field]; {
 		case !b.isNew:
@@ -328,12 +329,12 @@ func (c *csvCodec) inferTypes() (doubt, err error) {
 }
 
 // placeholderTag is the tag of a table without devices. InfluxQL, PromQL and streams read only super tables.
-var placeholderTag = sql.Column{Name: fit.PlaceholderTag, Type: sql.TypeNChar, Length: 1}
+var placeholderTag = col.Column{Name: fit.PlaceholderTag, Type: col.TypeNChar, Length: 1}
 
 // emptySchema is the schema of a table before --create adds the columns of the file.
 func emptySchema() schema {
-	key := sql.Column{Name: createdKey, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}
-	return newSchema([]sql.Column{key}, []sql.Column{placeholderTag})
+	key := col.Column{Name: createdKey, Type: col.TypeTimestamp, Length: col.TypeTimestamp.Width()}
+	return newSchema([]col.Column{key}, []col.Column{placeholderTag})
 }
 
 // markNewTags turns the bindings that --tags, --set and --columns-as name into tags of a new table.
@@ -346,7 +347,7 @@ func (c *csvCodec) markNewTags() error {
 	for i, b := range c.bindings {
 		isNamed := slices.Contains(fields, b.field)
 		if b.isNew && (isNamed || c.header.isAddedTag(b.field)) {
-			c.bindings[i].isTag, c.bindings[i].Type, c.bindings[i].Length = true, sql.TypeVarchar, maxVarcharBytes
+			c.bindings[i].isTag, c.bindings[i].Type, c.bindings[i].Length = true, col.TypeVarchar, maxVarcharBytes
 			found += count(isNamed)
 		}
 	}
@@ -358,8 +359,8 @@ func (c *csvCodec) markNewTags() error {
 
 // inferredSchema returns the schema that has the new columns in c.bindings.
 func (c *csvCodec) inferredSchema() (schema, error) {
-	columns := []sql.Column{c.schema.columns[c.schema.key]}
-	var tags []sql.Column
+	columns := []col.Column{c.schema.columns[c.schema.key]}
+	var tags []col.Column
 	for _, b := range c.bindings {
 		switch {
 		case !b.isNew:
@@ -373,7 +374,7 @@ func (c *csvCodec) inferredSchema() (schema, error) {
 		return c.schema, fmt.Errorf("cannot create %s: the file has no values besides the time and the tags", c.Table)
 	}
 	if len(tags) == 0 {
-		tags = []sql.Column{placeholderTag}
+		tags = []col.Column{placeholderTag}
 	}
 	return newSchema(columns, tags), nil
 }
@@ -391,10 +392,10 @@ func (c *csvCodec) checkTags() error {
 
 // createStatement returns the statement that creates a super table with the schema s.
 func createStatement(table sql.TableName, s schema) string {
-	list := func(columns []sql.Column) string {
+	list := func(columns []col.Column) string {
 		texts := make([]string, len(columns))
 		for i, c := range columns {
-			texts[i] = c.String()
+			texts[i] = sql.Declare(c)
 		}
 		return strings.Join(texts, ", ")
 	}

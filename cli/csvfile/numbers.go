@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file reads numbers as people write them. The decimal separator is decided once for the whole
@@ -73,7 +73,7 @@ func notationOf(s string) notation {
 	}
 
 	isFinite := func(decimalComma bool) bool {
-		v, err := parseNumber(s, sql.TypeDouble, decimalComma)
+		v, err := parseNumber(s, col.TypeDouble, decimalComma)
 		return err == nil && math.Abs(v.Float) <= math.MaxFloat64
 	}
 	withPoint, withComma := groupsWithPoint.MatchString(s), groupsWithComma.MatchString(s) && !ipAddress.MatchString(s)
@@ -181,7 +181,7 @@ func ungroup(s string, decimalComma bool) string {
 var swapSeparators = strings.NewReplacer(",", ".", ".", ",")
 
 // parseNumber parses a number or a boolean. Unlike INSERT, it never rounds a fraction to an integer.
-func parseNumber(s string, t sql.Type, decimalComma bool) (v sql.Value, err error) {
+func parseNumber(s string, t col.Type, decimalComma bool) (v col.Value, err error) {
 	if decimalComma {
 		s = swapSeparators.Replace(s)
 	}
@@ -189,12 +189,12 @@ func parseNumber(s string, t sql.Type, decimalComma bool) (v sql.Value, err erro
 		s = strings.TrimSuffix(s, ".0") // pandas writes 7.0 in an integer column with missing values
 	}
 	switch v.Type = t; {
-	case t == sql.TypeBool:
+	case t == col.TypeBool:
 		b, err := strconv.ParseBool(s)
-		return sql.Bool(b), err
-	case t == sql.TypeUBigInt:
+		return col.Bool(b), err
+	case t == col.TypeUBigInt:
 		u, err := strconv.ParseUint(s, 10, 64)
-		return sql.Value{Type: t, Int: int64(u)}, err
+		return col.Value{Type: t, Int: int64(u)}, err
 	case t.Integer():
 		v.Int, err = strconv.ParseInt(s, 10, 64)
 	case hasGoSyntax(s):

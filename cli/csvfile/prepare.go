@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -18,7 +19,7 @@ import (
 
 // database holds the properties of the target database.
 type database struct {
-	precision sql.Precision
+	precision col.Precision
 	oldest    time.Time      // that KEEP allows; zero if KEEP exceeds the range of time.Duration
 	now       time.Time      // by the host's clock
 	zone      *time.Location // in which INSERT reads a time without an offset
@@ -183,7 +184,7 @@ func (c *csvCodec) useTable(ctx context.Context, s schema) error {
 	stored := map[int]binding{}
 	for i, b := range c.bindings {
 		stored[b.field] = b
-		if b.Type == sql.TypeVarchar {
+		if b.Type == col.TypeVarchar {
 			c.bindings[i].Length = maxVarcharBytes
 		}
 	}

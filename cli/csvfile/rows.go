@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -51,7 +52,7 @@ type csvCodec struct {
 	lastTime   parsedTime            // a file that is sorted by time has the same one in many lines
 	knownTimes map[string]parsedTime // one that is sorted by device has the same ones for each device
 	deviceKey  []byte
-	values     []sql.Value // of the current row, for each of stored
+	values     []col.Value // of the current row, for each of stored
 }
 
 // splitBindings must follow any change to c.bindings or to the reading.
@@ -71,7 +72,7 @@ func (c *csvCodec) splitBindings() {
 		}
 	}
 	c.allColumns = columnList(names)
-	c.values = make([]sql.Value, len(c.stored))
+	c.values = make([]col.Value, len(c.stored))
 }
 
 // columnList returns the part of an INSERT between a table and its rows.
@@ -127,7 +128,7 @@ func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
 
 // hasValue reports whether a line has a value besides its time and tags.
 func (c *csvCodec) hasValue(fields []Field) bool {
-	isValue := func(i int) bool { return !c.cells.isNull(&fields[i], sql.TypeDouble) }
+	isValue := func(i int) bool { return !c.cells.isNull(&fields[i], col.TypeDouble) }
 	if c.ColumnsAs != "" {
 		return slices.ContainsFunc(c.header.signals, isValue)
 	}
@@ -138,7 +139,7 @@ func (c *csvCodec) hasValue(fields []Field) bool {
 func (c *csvCodec) convertSignals(line row, fields []Field, rows []row) ([]row, error) {
 	name, value := &fields[len(fields)-2], &fields[len(fields)-1]
 	for _, i := range c.header.signals {
-		if c.cells.isNull(&fields[i], sql.TypeDouble) {
+		if c.cells.isNull(&fields[i], col.TypeDouble) {
 			continue
 		}
 		*name, *value = Field{Text: c.header.texts[i], quoted: true}, fields[i]
@@ -160,7 +161,7 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	h := &c.header
 	text := ""
 	for n, i := range h.time {
-		if c.cells.isNull(&fields[i], sql.TypeTimestamp) {
+		if c.cells.isNull(&fields[i], col.TypeTimestamp) {
 			return fieldError{h.names[i], errNoTime}
 		}
 		if n > 0 {
@@ -235,7 +236,7 @@ func (c *csvCodec) readValues(r *row, d *device, fields []Field) (err error) {
 	r.merge(d.notes)
 	for i := range c.stored {
 		b := &c.stored[i]
-		if b.Type == sql.TypeNull { // the survey will choose a type that holds the value
+		if b.Type == col.TypeNull { // the survey will choose a type that holds the value
 			continue
 		}
 		if c.values[i], err = c.cells.value(&r.notes, fields[b.field], &b.Column); err != nil {
@@ -276,8 +277,8 @@ func (c *csvCodec) encode(r *row, d *device) {
 }
 
 // appendLiteral appends the SQL for v. The host parses a number fastest if it has no exponent.
-func appendLiteral(b []byte, v *sql.Value) []byte {
-	if size := math.Abs(v.Float); v.Type.Storage() == sql.StoreFloats && size > 1e-6 && size < 1e15 {
+func appendLiteral(b []byte, v *col.Value) []byte {
+	if size := math.Abs(v.Float); v.Type.Storage() == col.StoreFloats && size > 1e-6 && size < 1e15 {
 		return strconv.AppendFloat(b, v.Float, 'f', -1, 64)
 	}
 	return append(b, v.SQL()...)
@@ -301,7 +302,7 @@ func (c *csvCodec) addPreview(r *row, fields []Field) {
 		}
 		v, _ := c.cells.value(&notes{}, f, &b.Column) // finishRow has accepted it
 		text := plainText(v)
-		if v.Type == sql.TypeTimestamp {
+		if v.Type == col.TypeTimestamp {
 			text = c.formatTime(v.Int)
 		}
 		cells = append(cells, fmt.Sprintf("%.40s", text))

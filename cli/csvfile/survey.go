@@ -9,7 +9,8 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file holds the survey: the pass over the whole file that precedes any change to the database.
@@ -39,7 +40,7 @@ type sample struct {
 
 func (s *sample) add(text string, line int64) {
 	if s.count == 0 {
-		s.text, s.line = strings.Clone(sql.Truncate(text, 48)), line
+		s.text, s.line = strings.Clone(printable.Truncate(text, 48)), line
 	}
 	s.count++
 }
@@ -170,7 +171,7 @@ func (c *csvCodec) revise() error {
 	trustsPoint := c.Format.Delimiter == ',' || c.given.Delimiter != 0
 	for _, b := range c.bindings {
 		p := &c.profiles[b.field]
-		if b.Type.Numeric() || b.Type == sql.TypeNull && p.column(b.Name).Type.Numeric() {
+		if b.Type.Numeric() || b.Type == col.TypeNull && p.column(b.Name).Type.Numeric() {
 			for n := range numbers {
 				numbers[n].merge(p.numbers[n])
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/timezone"
 )
@@ -55,7 +56,7 @@ type timeReader struct {
 	format      string    // empty, a key of units, or a pattern
 	order       dateOrder // if format is empty
 	zone        *time.Location
-	precision   sql.Precision
+	precision   col.Precision
 	defaultUnit time.Duration // of a number, if format is empty
 	now         time.Time
 	rival       *time.Location // the cluster's zone, if no flag has chosen between it and UTC
@@ -212,18 +213,18 @@ func (t timeReader) timestampOf(at time.Time) (timestamp, error) {
 
 // parseTime parses s in the finest precision that can hold it, and returns a time in UTC.
 func parseTime(s string, zone *time.Location) (time.Time, error) {
-	if ts, err := sql.ParseTime(s, zone, sql.Nanosecond); err == nil {
-		return sql.Nanosecond.Time(ts), nil
+	if ts, err := sql.ParseTime(s, zone, col.Nanosecond); err == nil {
+		return col.Nanosecond.Time(ts), nil
 	}
-	ts, err := sql.ParseTime(s, zone, sql.Microsecond)
-	return sql.Microsecond.Time(ts), err
+	ts, err := sql.ParseTime(s, zone, col.Microsecond)
+	return col.Microsecond.Time(ts), err
 }
 
 // parseLocal parses the local time s. It returns an error unless s names exactly one instant in
 // the zone, and with errRepeated the earlier of the two.
 func parseLocal(s string, zone *time.Location) (time.Time, error) {
-	stamp, err := sql.ParseStamp(s, zone, sql.Microsecond)
-	t := sql.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
+	stamp, err := sql.ParseStamp(s, zone, col.Microsecond)
+	t := col.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
 	if err != nil || stamp.ShiftSeconds == 0 {
 		return t, err
 	}
@@ -370,7 +371,7 @@ func (t timeReader) fittingFormats(s string) (found []string) {
 	var previous string
 	var previousAt time.Time
 	for _, format := range commonFormats {
-		other := timeReader{format: format, zone: time.UTC, precision: sql.Millisecond, now: t.now}
+		other := timeReader{format: format, zone: time.UTC, precision: col.Millisecond, now: t.now}
 		if !other.hasPattern() && !isDecimal(s) {
 			continue
 		}

@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func testTimes(format string, zone *time.Location) timeReader {
 	now := time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)
-	return timeReader{format: format, zone: zone, precision: sql.Millisecond, defaultUnit: time.Millisecond, now: now}
+	return timeReader{format: format, zone: zone, precision: col.Millisecond, defaultUnit: time.Millisecond, now: now}
 }
 
 func TestReadTime(t *testing.T) {
@@ -63,7 +63,7 @@ func TestReadTime(t *testing.T) {
 		{"%d/%b/%Y:%H:%M:%S %z", "25/Oct/2026:02:30:00 +0100", "2026-10-25T01:30:00Z"},
 	} {
 		ts, err := testTimes(c.format, berlin).read(c.text)
-		got := sql.Millisecond.Time(ts.ticks).Format(time.RFC3339Nano)
+		got := col.Millisecond.Time(ts.ticks).Format(time.RFC3339Nano)
 		if ts.truncated {
 			got += " truncated"
 		}
@@ -78,7 +78,7 @@ func TestReadTime(t *testing.T) {
 
 func TestTimeBeyondNanoseconds(t *testing.T) {
 	times := testTimes("", time.UTC)
-	times.precision = sql.Nanosecond
+	times.precision = col.Nanosecond
 	if ts, err := times.read("9999-12-31"); err == nil {
 		t.Errorf("got %+v, want an error", ts)
 	}

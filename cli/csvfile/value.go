@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -36,13 +37,13 @@ func (c *cellReader) isState(s string) bool {
 }
 
 // isNull reports whether f means NULL in a column of type t. A text in quotes never does.
-func (c *cellReader) isNull(f *Field, t sql.Type) bool {
+func (c *cellReader) isNull(f *Field, t col.Type) bool {
 	trimmed := strings.TrimSpace(f.Text)
 	isMarker := slices.Contains(c.nulls, trimmed)
 	switch {
 	case f.Null:
 		return true
-	case t.Storage() == sql.StoreBytes:
+	case t.Storage() == col.StoreBytes:
 		return isMarker && !f.quoted
 	}
 	return isMarker || trimmed == "" || isNullWord(trimmed)
@@ -68,36 +69,36 @@ func (c *cellReader) headerText(f Field) string {
 }
 
 // value converts a field for an INSERT into column. It adds to n what the summary should mention.
-func (c *cellReader) value(n *notes, field Field, column *sql.Column) (sql.Value, error) {
+func (c *cellReader) value(n *notes, field Field, column *col.Column) (col.Value, error) {
 	switch {
 	case column.Name == tbname:
 		name := c.unguard(n, field.Text)
-		return sql.Value{Type: sql.TypeVarchar, Text: name}, sql.CheckTableName(name)
+		return col.Value{Type: col.TypeVarchar, Text: name}, sql.CheckTableName(name)
 	case c.isNull(&field, column.Type):
-		return sql.Value{}, nil
-	case column.Type.Storage() == sql.StoreBytes:
-		text := sql.Value{Type: sql.TypeVarchar, Text: c.unguard(n, field.Text)}
+		return col.Value{}, nil
+	case column.Type.Storage() == col.StoreBytes:
+		text := col.Value{Type: col.TypeVarchar, Text: c.unguard(n, field.Text)}
 		if field.Text == "NULL" && !field.quoted {
 			n.nullText = true
 		}
 		if strings.ContainsRune(field.Text, utf8.RuneError) { // invalid UTF-8, or a decoder's replacement
 			n.garbled = true
 		}
-		if column.Type == sql.TypeVarchar && len(text.Text) <= column.Length {
+		if column.Type == col.TypeVarchar && len(text.Text) <= column.Length {
 			return text, nil
 		}
-		_, err := sql.TimeContext{}.Scalar(&sql.Literal{Value: text}, *column, sql.Nanosecond)
+		_, err := sql.TimeContext{}.Scalar(&sql.Literal{Value: text}, *column, col.Nanosecond)
 		return text, err
-	case column.Type == sql.TypeTimestamp:
+	case column.Type == col.TypeTimestamp:
 		ts, err := c.times.readValue(strings.TrimSpace(field.Text))
 		n.noteTime(ts)
-		return sql.Value{Type: sql.TypeTimestamp, Int: ts.ticks}, err
+		return col.Value{Type: col.TypeTimestamp, Int: ts.ticks}, err
 	}
 	return c.number(strings.TrimSpace(field.Text), column)
 }
 
 // number converts a text for a numeric or boolean column.
-func (c *cellReader) number(text string, column *sql.Column) (sql.Value, error) {
+func (c *cellReader) number(text string, column *col.Column) (col.Value, error) {
 	plain := plainMinus(text)
 	switch {
 	case c.isState(text):
@@ -110,7 +111,7 @@ func (c *cellReader) number(text string, column *sql.Column) (sql.Value, error) 
 	if err != nil || column.CheckValue(v) != nil {
 		return v, fmt.Errorf("'%.40s' is not a valid %s%s", text, column.Type, c.numberAdvice(text, column))
 	}
-	if column.Type == sql.TypeDouble && roundsInteger(plain, v.Float) {
+	if column.Type == col.TypeDouble && roundsInteger(plain, v.Float) {
 		return v, fmt.Errorf("a DOUBLE would round the integer %.40s: store it in a BIGINT or VARCHAR column", text)
 	}
 	return v, nil
@@ -141,13 +142,13 @@ var commonStates = []string{
 const stateAdvice = "name the words for 1 with --true, and those for 0 with --false"
 
 // numberAdvice names the change that would make s valid, if there is one.
-func (c *cellReader) numberAdvice(s string, column *sql.Column) string {
+func (c *cellReader) numberAdvice(s string, column *col.Column) string {
 	n := notationOf(s)
-	_, fractionErr := parseNumber(s, sql.TypeDouble, c.format.DecimalComma)
+	_, fractionErr := parseNumber(s, col.TypeDouble, c.format.DecimalComma)
 	switch {
 	case containsFold(commonNulls, s):
 		return fmt.Sprintf(": if it means no value, use --null '%s'", s)
-	case column.Type == sql.TypeBool && n == notNumber, containsFold(commonStates, s):
+	case column.Type == col.TypeBool && n == notNumber, containsFold(commonStates, s):
 		return ": " + stateAdvice
 	case fractionErr != nil && n != notNumber:
 		return ": the file's other numbers have another decimal separator"

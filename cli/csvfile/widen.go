@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -19,7 +20,7 @@ func (c *csvCodec) addColumns(ctx context.Context) error {
 		if !b.isNew {
 			continue
 		}
-		statement := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s", c.Table, b.Column)
+		statement := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s", c.Table, sql.Declare(b.Column))
 		if !c.DryRun {
 			if _, err := c.Client.Exec(ctx, statement); err != nil {
 				return fmt.Errorf("%s: %w", statement, err)
@@ -34,7 +35,7 @@ func (c *csvCodec) addColumns(ctx context.Context) error {
 // to its length in stored. It does not alter the table.
 func (c *csvCodec) fitTexts(stored map[int]binding) {
 	for i, b := range c.bindings {
-		if b.isNew || b.Type != sql.TypeVarchar {
+		if b.isNew || b.Type != col.TypeVarchar {
 			continue
 		}
 		c.bindings[i].Length = stored[b.field].Length
@@ -55,7 +56,7 @@ func (c *csvCodec) widenTable(ctx context.Context, stored map[int]binding) error
 		if b.isTag {
 			kind = "TAG"
 		}
-		statement := fmt.Sprintf("ALTER TABLE %s MODIFY %s %s", c.Table, kind, b.Column)
+		statement := fmt.Sprintf("ALTER TABLE %s MODIFY %s %s", c.Table, kind, sql.Declare(b.Column))
 		var err error
 		if !c.DryRun {
 			_, err = c.Client.Exec(ctx, statement)

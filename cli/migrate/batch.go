@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file cuts the points of units into batches, and overlaps reading them with writing or comparing
@@ -47,7 +47,7 @@ type cell struct {
 func (b *batch) add(s *series, row []value) int {
 	p := point{series: s, time: int64(row[0].bits), from: len(b.cells)}
 	for i := 1; i < len(row); i++ {
-		if row[i].typ != sql.TypeNull {
+		if row[i].typ != col.TypeNull {
 			key, v := b.measurement.place(s.columns[i], row[i])
 			b.cells = append(b.cells, cell{key, v})
 			b.bytes += len(key) + len(v.text) + numberBytes

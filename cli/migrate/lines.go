@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file encodes points as line protocol. InfluxData's encoder does not fit: it refuses control
@@ -97,11 +97,11 @@ func appendEscaped(b []byte, text string, specials *[256]bool) []byte {
 
 func appendValue(b []byte, v value) []byte {
 	switch {
-	case v.typ == sql.TypeVarchar:
+	case v.typ == col.TypeVarchar:
 		return append(appendEscaped(append(b, '"'), v.text, &stringSpecials), '"')
-	case v.typ == sql.TypeBool:
+	case v.typ == col.TypeBool:
 		return strconv.AppendBool(b, v.bits == 1)
-	case v.typ == sql.TypeUBigInt:
+	case v.typ == col.TypeUBigInt:
 		return append(strconv.AppendUint(b, v.bits, 10), 'u')
 	case v.typ.Integer():
 		return append(strconv.AppendInt(b, int64(v.bits), 10), 'i')

@@ -19,7 +19,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
@@ -118,10 +118,10 @@ func FuzzTexts(tf *testing.F) {
 		_ = p.parseShardGroup(text, text)
 		disjoint(p.shardGroups, 0)
 
-		b := &batch{measurement: &measurement{name: "m", columns: map[string]sql.Column{"v": {Name: "v"}}}}
-		b.add(&series{columns: []string{"time", "v"}}, []value{{}, {typ: sql.TypeDouble}})
+		b := &batch{measurement: &measurement{name: "m", columns: map[string]col.Column{"v": {Name: "v"}}}}
+		b.add(&series{columns: []string{"time", "v"}}, []value{{}, {typ: col.TypeDouble}})
 		_ = newLookup(b).match([]any{text, text, text})
-		value{typ: sql.TypeDouble}.equals(text)
+		value{typ: col.TypeDouble}.equals(text)
 	})
 }
 
@@ -152,17 +152,17 @@ func TestDisjoint(t *testing.T) {
 }
 
 func TestPlace(t *testing.T) {
-	integer := value{typ: sql.TypeBigInt, bits: 300}
-	float := value{typ: sql.TypeDouble, bits: math.Float64bits(300)}
+	integer := value{typ: col.TypeBigInt, bits: 300}
+	float := value{typ: col.TypeDouble, bits: math.Float64bits(300)}
 	for _, c := range []struct {
-		column sql.Type
+		column col.Type
 		sent   value
 		want   cell
 	}{
-		{sql.TypeDouble, integer, cell{"v", float}},
-		{sql.TypeBigInt, float, cell{"v_float", float}},
-		{sql.TypeTinyInt, integer, cell{"v_integer", integer}},
-		{sql.TypeVarchar, integer, cell{"v_integer", integer}},
+		{col.TypeDouble, integer, cell{"v", float}},
+		{col.TypeBigInt, float, cell{"v_float", float}},
+		{col.TypeTinyInt, integer, cell{"v_integer", integer}},
+		{col.TypeVarchar, integer, cell{"v_integer", integer}},
 	} {
 		m := measurement{fields: map[string]*field{"v": {column: c.column}}}
 		if key, v := m.place("v", c.sent); (cell{key, v}) != c.want {
@@ -175,7 +175,7 @@ func TestPlace(t *testing.T) {
 func TestNamesThatLinesCannotExpress(t *testing.T) {
 	for _, names := range [][2]string{{"#m", "v"}, {"\tm", "v"}, {`m\`, "v"}, {"m\nn", "v"}, {"m", "\tv"}, {"m", `v\`}} {
 		b := &batch{measurement: &measurement{name: names[0]}}
-		b.add(&series{columns: []string{"time", names[1]}}, []value{{}, {typ: sql.TypeBool}})
+		b.add(&series{columns: []string{"time", names[1]}}, []value{{}, {typ: col.TypeBool}})
 		if l := b.lines()[0]; l.reason == "" {
 			t.Errorf("%q would be sent", l.text)
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // A query that covers several shard groups converts the values of a field to one type. It rounds large
@@ -38,7 +38,7 @@ func (m *measurement) hasMixedField() bool {
 // A typedField selects the values of one type. InfluxDB adds those of other numeric types, converted.
 type typedField struct {
 	key string
-	typ sql.Type
+	typ col.Type
 }
 
 func (f typedField) String() string { return identifier(f.key) + "::" + typeNames[f.typ] }
@@ -59,7 +59,7 @@ func (list typedFields) floatTwin(i int) int {
 	if !list[i].typ.Integer() {
 		return -1
 	}
-	return slices.Index(list, typedField{list[i].key, sql.TypeDouble})
+	return slices.Index(list, typedField{list[i].key, col.TypeDouble})
 }
 
 // counts returns the expressions whose sum is the number of values.
@@ -96,7 +96,7 @@ func (list typedFields) merging(onRow rowFunc) rowFunc {
 		}
 		s.columns = columns
 		for i, twin := range twins {
-			if twin < 0 || row[1+i].typ == sql.TypeNull {
+			if twin < 0 || row[1+i].typ == col.TypeNull {
 				continue
 			}
 			integer, float := &row[1+i], &row[1+twin]

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -42,16 +43,16 @@ type measurement struct {
 
 	superTable string
 	timeColumn string                // empty if the super table does not exist
-	columns    map[string]sql.Column // the existing ones, by the key that place returns
+	columns    map[string]col.Column // the existing ones, by the key that place returns
 
-	storedColumns, storedTags []sql.Column // all those of the super table
+	storedColumns, storedTags []col.Column // all those of the super table
 }
 
 // A field has one type in each shard group of the source.
 type field struct {
 	key    string
-	types  []sql.Type
-	column sql.Type // of the existing column, or else from newColumnType
+	types  []col.Type
+	column col.Type // of the existing column, or else from newColumnType
 }
 
 // place returns the key under which a value is written, and converts the value to the type of that
@@ -70,7 +71,7 @@ func (m *measurement) place(key string, v value) (string, value) {
 	return m.movedKey(key, v.typ), v
 }
 
-func (m *measurement) movedKey(key string, typ sql.Type) string {
+func (m *measurement) movedKey(key string, typ col.Type) string {
 	moved := key + "_" + typeNames[typ]
 	for m.fields[moved] != nil {
 		moved += "_"
@@ -166,7 +167,7 @@ func (s span) contains(other span) bool { return s.first <= other.first && other
 
 // chooseTypes sets the column type of each field of each, and its existing columns. columns and tags
 // are those of its super table, if that exists. An existing column decides, so that all runs agree (M3).
-func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns, tags []sql.Column) (err error) {
+func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns, tags []col.Column) (err error) {
 	keys := each.sortedKeys()
 	for _, key := range each.sortedKeys() {
 		for _, typ := range each.fields[key].types {
@@ -174,12 +175,12 @@ func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns,
 		}
 	}
 
-	each.columns = map[string]sql.Column{}
+	each.columns = map[string]col.Column{}
 	each.storedColumns, each.storedTags = columns, tags
 	if len(columns) > 0 {
 		each.timeColumn = columns[0].Name
 		for i, name := range schemaless.FieldColumns(keys, columns, tags) {
-			if at := slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name }); at > 0 {
+			if at := slices.IndexFunc(columns, func(c col.Column) bool { return c.Name == name }); at > 0 {
 				each.columns[keys[i]] = columns[at]
 			}
 		}
@@ -202,15 +203,15 @@ func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns,
 
 // newColumnType chooses the column for a field with several types. It takes the newest, which collectors
 // still send. Integers and floats share a DOUBLE, unless that could round an integer.
-func (s Source) newColumnType(ctx context.Context, m *measurement, f *field) (sql.Type, error) {
+func (s Source) newColumnType(ctx context.Context, m *measurement, f *field) (col.Type, error) {
 	newest, err := s.newestType(ctx, m, f)
-	if err != nil || !newest.Integer() || !slices.Contains(f.types, sql.TypeDouble) {
+	if err != nil || !newest.Integer() || !slices.Contains(f.types, col.TypeDouble) {
 		return newest, err
 	}
 	if large, err := s.hasLargeInteger(ctx, m, f); err != nil || large {
 		return newest, err
 	}
-	return sql.TypeDouble, nil
+	return col.TypeDouble, nil
 }
 
 // measurements returns those of all policies.
@@ -309,7 +310,7 @@ func (m *migration) printNotes() {
 					which += " that do not fit exactly"
 				}
 				fmt.Fprintf(m.Out, "Field %q of %s is %s. Its %s go to %q.\n", key, each.table(), f.column, which, each.movedKey(key, typ))
-				if column := each.columns[key]; column.Type.Integer() && typ == sql.TypeDouble {
+				if column := each.columns[key]; column.Type.Integer() && typ == col.TypeDouble {
 					fmt.Fprintf(m.Out, "  For one column, if no integer exceeds 2^53: "+
 						"run ALTER STABLE %s MODIFY COLUMN %s DOUBLE, then --verify, and copy again.\n",
 						each.table(), quoted(column.Name))

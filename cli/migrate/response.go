@@ -10,7 +10,7 @@ import (
 
 	"github.com/tinylib/msgp/msgp"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
@@ -28,7 +28,7 @@ const (
 
 // A value is one cell of a response.
 type value struct {
-	typ  sql.Type // TypeNull, TypeBool, TypeBigInt, TypeUBigInt, TypeDouble or TypeVarchar
+	typ  col.Type // TypeNull, TypeBool, TypeBigInt, TypeUBigInt, TypeDouble or TypeVarchar
 	bits uint64   // as in fit.Number; 1 for true
 	text string
 }
@@ -204,7 +204,7 @@ func (d *decoder) value() (value, error) {
 	case msgp.NilType:
 		return value{}, d.ReadNil()
 	case msgp.BoolType:
-		v := value{typ: sql.TypeBool}
+		v := value{typ: col.TypeBool}
 		isTrue, err := d.ReadBool()
 		if isTrue {
 			v.bits = 1
@@ -212,19 +212,19 @@ func (d *decoder) value() (value, error) {
 		return v, err
 	case msgp.IntType:
 		i, err := d.ReadInt64()
-		return value{typ: sql.TypeBigInt, bits: uint64(i)}, err
+		return value{typ: col.TypeBigInt, bits: uint64(i)}, err
 	case msgp.UintType:
 		u, err := d.ReadUint64()
 		if u <= math.MaxInt64 { // encoders differ in the format that they choose for a positive integer
-			return value{typ: sql.TypeBigInt, bits: u}, err
+			return value{typ: col.TypeBigInt, bits: u}, err
 		}
-		return value{typ: sql.TypeUBigInt, bits: u}, err
+		return value{typ: col.TypeUBigInt, bits: u}, err
 	case msgp.Float64Type:
 		x, err := d.ReadFloat64()
-		return value{typ: sql.TypeDouble, bits: math.Float64bits(x)}, err
+		return value{typ: col.TypeDouble, bits: math.Float64bits(x)}, err
 	case msgp.StrType:
 		text, err := d.text()
-		return value{typ: sql.TypeVarchar, text: text}, err
+		return value{typ: col.TypeVarchar, text: text}, err
 	}
 	return value{}, fmt.Errorf("unexpected value of type %s", kind)
 }

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file has all requests to InfluxDB. Each is a GET with a SHOW or SELECT (M1).
@@ -141,7 +141,7 @@ func (s Source) show(ctx context.Context, statement string, columns []string, on
 				return fmt.Errorf("query InfluxDB at %s: %s: the result has no column %s", s.Address, statement, column)
 			}
 			texts[i] = row[at].text
-			if row[at].typ == sql.TypeBool {
+			if row[at].typ == col.TypeBool {
 				texts[i] = fmt.Sprint(row[at].bits == 1)
 			}
 		}
@@ -209,19 +209,19 @@ func (p *policy) parseShardGroup(start, end string) error {
 
 // fieldTypes maps the types of InfluxDB to those of columns, and typeNames is its inverse.
 var (
-	fieldTypes = map[string]sql.Type{
-		"float":    sql.TypeDouble,
-		"integer":  sql.TypeBigInt,
-		"unsigned": sql.TypeUBigInt,
-		"string":   sql.TypeVarchar,
-		"boolean":  sql.TypeBool,
+	fieldTypes = map[string]col.Type{
+		"float":    col.TypeDouble,
+		"integer":  col.TypeBigInt,
+		"unsigned": col.TypeUBigInt,
+		"string":   col.TypeVarchar,
+		"boolean":  col.TypeBool,
 	}
-	typeNames = map[sql.Type]string{
-		sql.TypeDouble:  "float",
-		sql.TypeBigInt:  "integer",
-		sql.TypeUBigInt: "unsigned",
-		sql.TypeVarchar: "string",
-		sql.TypeBool:    "boolean",
+	typeNames = map[col.Type]string{
+		col.TypeDouble:  "float",
+		col.TypeBigInt:  "integer",
+		col.TypeUBigInt: "unsigned",
+		col.TypeVarchar: "string",
+		col.TypeBool:    "boolean",
 	}
 )
 
@@ -339,14 +339,14 @@ func (s Source) countOnce(ctx context.Context, m *measurement, within span) (uni
 }
 
 // newestType returns the type of a field in the newest unit that has a value of it.
-func (s Source) newestType(ctx context.Context, m *measurement, f *field) (typ sql.Type, err error) {
+func (s Source) newestType(ctx context.Context, m *measurement, f *field) (typ col.Type, err error) {
 	for _, u := range slices.Backward(m.units) {
 		statement := fmt.Sprintf("SELECT %s::field %s LIMIT 1", identifier(f.key), m.from(u.span))
 		err := s.query(ctx, statement, func(_ *series, row []value) error {
 			typ = row[len(row)-1].typ
 			return nil
 		})
-		if err != nil || typ != sql.TypeNull {
+		if err != nil || typ != col.TypeNull {
 			return typ, err
 		}
 	}

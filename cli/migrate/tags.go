@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
@@ -72,7 +73,7 @@ func (s *series) tagKeys() []string {
 // findTagFault compares the tags of s, which have names in the target, with the values of m.storedTags.
 func (m *measurement) findTagFault(table string, s *series, names []string, stored []any) (_ tagFault, found bool) {
 	for i, tag := range s.tags {
-		at := slices.IndexFunc(m.storedTags, func(c sql.Column) bool { return c.Name == names[i] })
+		at := slices.IndexFunc(m.storedTags, func(c col.Column) bool { return c.Name == names[i] })
 		if at >= 0 && stored[at] != nil && client.Text(stored[at]) == tag.Value {
 			continue
 		}
@@ -82,7 +83,7 @@ func (m *measurement) findTagFault(table string, s *series, names []string, stor
 			return tagFault{cellMissing, example + "; if it was renamed, first restore its name with ALTER STABLE"}, true
 		}
 		child := sql.TableName{Database: m.policy.database, Name: table}
-		value := sql.Value{Type: sql.TypeVarchar, Text: tag.Value}
+		value := col.Value{Type: col.TypeVarchar, Text: tag.Value}
 		remedy := fmt.Sprintf("; a copy does not change a tag that has a value, so first run ALTER TABLE %s SET TAG %s = %s",
 			child, quoted(names[i]), value.SQL())
 		return tagFault{cellDifferent, example + remedy}, true

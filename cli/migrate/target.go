@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -59,10 +60,10 @@ func (m *migration) inspectTarget(ctx context.Context, p *policy) error {
 
 // listSuperTables returns the creation time of each super table in the database of p, or only of the named one.
 func (m *migration) listSuperTables(ctx context.Context, p *policy, name string) (map[string]string, error) {
-	database := sql.Value{Type: sql.TypeVarchar, Text: p.database}
+	database := col.Value{Type: col.TypeVarchar, Text: p.database}
 	statement := "SELECT stable_name, create_time FROM information_schema.ins_stables WHERE db_name = " + database.SQL()
 	if name != "" {
-		statement += " AND stable_name = " + sql.Value{Type: sql.TypeVarchar, Text: name}.SQL()
+		statement += " AND stable_name = " + col.Value{Type: col.TypeVarchar, Text: name}.SQL()
 	}
 	rows, err := m.Client.Query(ctx, statement)
 	if err != nil {
@@ -100,7 +101,7 @@ func (m *migration) checkOptions(ctx context.Context, p *policy) error {
 	if !ok {
 		return fmt.Errorf("read the options of database %s: %w: use the cluster's version of tnode", p.database, err)
 	}
-	if existing.Options.Precision != sql.Nanosecond {
+	if existing.Options.Precision != col.Nanosecond {
 		m.obstacles = append(m.obstacles, fmt.Errorf("database %s has PRECISION '%s', which would round timestamps and merge points: "+
 			"choose a new database with --database",
 			p.database, existing.Options.Precision))
@@ -147,7 +148,7 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 	}
 
 	for _, each := range p.measurements {
-		var columns, tags []sql.Column
+		var columns, tags []col.Column
 		names := schemaless.SuperTableNames(each.name)
 		each.superTable = names[0]
 		for i, name := range names {
@@ -159,7 +160,7 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 			if err != nil {
 				return err
 			}
-			if ofRemoteWrite := len(t) == 1 && t[0].Type == sql.TypeJSON; !ofRemoteWrite {
+			if ofRemoteWrite := len(t) == 1 && t[0].Type == col.TypeJSON; !ofRemoteWrite {
 				each.superTable, columns, tags = name, c, t
 				break
 			}
@@ -175,15 +176,15 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 }
 
 // describe returns the names and types of a super table's columns and tags.
-func (m *migration) describe(ctx context.Context, table sql.TableName) (columns, tags []sql.Column, err error) {
+func (m *migration) describe(ctx context.Context, table sql.TableName) (columns, tags []col.Column, err error) {
 	rows, err := m.Client.Query(ctx, "DESCRIBE "+table.String())
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe %s: %w", table, err)
 	}
 	const nameColumn, typeColumn, noteColumn = 0, 1, 3
 	for row := range rows.Data {
-		c := sql.Column{Name: rows.Text(row, nameColumn)}
-		for typ := range sql.TypeGeometry + 1 {
+		c := col.Column{Name: rows.Text(row, nameColumn)}
+		for typ := range col.TypeGeometry + 1 {
 			if typ.String() == rows.Text(row, typeColumn) {
 				c.Type = typ
 			}

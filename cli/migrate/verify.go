@@ -15,7 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
@@ -186,7 +186,7 @@ func (l *lookup) statement() string {
 	selected := []string{"tbname", "CAST(" + at + " AS BIGINT)"}
 	for _, key := range l.keys {
 		expression := quoted(m.columns[key].Name)
-		if m.columns[key].Type == sql.TypeVarchar { // JSON would alter invalid UTF-8
+		if m.columns[key].Type == col.TypeVarchar { // JSON would alter invalid UTF-8
 			expression = "MD5(" + expression + ")"
 		}
 		selected = append(selected, expression)
@@ -254,12 +254,12 @@ func (l *lookup) match(row []any) error {
 // equals reports whether text, from the result of lookup.statement, is exactly v.
 func (v value) equals(text string) bool {
 	switch {
-	case v.typ == sql.TypeVarchar:
+	case v.typ == col.TypeVarchar:
 		sum := md5.Sum([]byte(v.text))
 		return text == hex.EncodeToString(sum[:])
-	case v.typ == sql.TypeBool:
+	case v.typ == col.TypeBool:
 		return text == strconv.FormatBool(v.bits == 1)
-	case v.typ == sql.TypeUBigInt:
+	case v.typ == col.TypeUBigInt:
 		return text == strconv.FormatUint(v.bits, 10)
 	case v.typ.Integer():
 		return text == strconv.FormatInt(int64(v.bits), 10)

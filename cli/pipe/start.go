@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/certs"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -380,7 +381,7 @@ func (opts StartOptions) checkDatabasesExist(ctx context.Context, in ...*cluster
 func pipeOption(name, value string) string { return "'" + name + "'=" + literal(value) }
 
 // literal returns text as an SQL string literal.
-func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text: text}.SQL() }
+func literal(text string) string { return col.Value{Type: col.TypeVarchar, Text: text}.SQL() }
 
 func urlsOption(urls []string) string { return pipeOption("sink.node-urls", strings.Join(urls, ",")) }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -67,7 +68,7 @@ func (s *Shell) tables(ctx context.Context, database, prefix string) (matches []
 	}
 	database = cmp.Or(database, sql.TableName{Name: s.config.Database}.String())
 	for _, kind := range []string{"STABLES", "TABLES"} {
-		pattern := sql.Value{Type: sql.TypeVarchar, Text: prefix + "%"}.SQL()
+		pattern := col.Value{Type: col.TypeVarchar, Text: prefix + "%"}.SQL()
 		matches = append(matches, s.names(ctx, fmt.Sprintf("SHOW %s.%s LIKE %s", database, kind, pattern), prefix)...)
 	}
 	return matches

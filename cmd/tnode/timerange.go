@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -30,11 +31,11 @@ func timeFlag(c *cli.Context, flag string, zone *time.Location) (time.Time, erro
 	if !c.IsSet(flag) {
 		return time.Time{}, nil
 	}
-	ts, err := sql.ParseTime(c.String(flag), zone, sql.Nanosecond)
+	ts, err := sql.ParseTime(c.String(flag), zone, col.Nanosecond)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("--%s: %w", flag, err)
 	}
-	return sql.Nanosecond.Time(ts).In(zone), nil
+	return col.Nanosecond.Time(ts).In(zone), nil
 }
 
 // checkRangeInCluster returns an error if the cluster reads --from or --to as another instant than timeRange does.

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -24,8 +24,8 @@ import (
 
 var pumps = Stable{
 	Name:    "pumps",
-	Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}, {Name: "flow", Type: sql.TypeDouble, Length: 8}},
-	Tags:    []sql.Column{{Name: "site", Type: sql.TypeNChar, Length: 20}, {Name: "n", Type: sql.TypeInt, Length: 4}},
+	Columns: []col.Column{{Name: "ts", Type: col.TypeTimestamp, Length: 8}, {Name: "flow", Type: col.TypeDouble, Length: 8}},
+	Tags:    []col.Column{{Name: "site", Type: col.TypeNChar, Length: 20}, {Name: "n", Type: col.TypeInt, Length: 4}},
 }
 
 func testShard(group id.Group) Shard {
@@ -37,14 +37,14 @@ func testShard(group id.Group) Shard {
 
 // randomTable returns a table with a column of every type and random values, some of them NULL.
 func randomTable(name string, rows int, r *rand.Rand) Table {
-	t := Table{Name: name, Time: pumps.Columns[0], Rows: &sql.Rows{}}
-	var columns []sql.Column
-	for typ := sql.TypeBool; typ <= sql.TypeGeometry; typ++ {
-		if typ.Storage() != sql.StoreNone {
-			columns = append(columns, sql.Column{Name: fmt.Sprint("c ", typ), Type: typ, Length: max(typ.Width(), 20)})
+	t := Table{Name: name, Time: pumps.Columns[0], Rows: &col.Rows{}}
+	var columns []col.Column
+	for typ := col.TypeBool; typ <= col.TypeGeometry; typ++ {
+		if typ.Storage() != col.StoreNone {
+			columns = append(columns, col.Column{Name: fmt.Sprint("c ", typ), Type: typ, Length: max(typ.Width(), 20)})
 		}
 	}
-	t.Rows = sql.NewRows(columns, rows)
+	t.Rows = col.NewRows(columns, rows)
 	for i := range rows {
 		t.Rows.Timestamps = append(t.Rows.Timestamps, 1_700_000_000_000+int64(i)*1000+r.Int64N(3))
 		t.HLCTimes = append(t.HLCTimes, hlc.Timestamp(1_700_000_000_000_000_000+r.Int64N(1e12)))
@@ -54,14 +54,14 @@ func randomTable(name string, rows int, r *rand.Rand) Table {
 			switch {
 			case r.IntN(5) == 0:
 				v.AppendNull()
-			case v.Type == sql.TypeFloat:
-				v.AppendValue(sql.Value{Type: v.Type, Float: float64(float32(r.IntN(1e5)) / 100)})
-			case v.Type.Storage() == sql.StoreFloats:
-				v.AppendValue(sql.Value{Type: v.Type, Float: [...]float64{r.NormFloat64(), 0.1, math.Inf(1), math.Copysign(0, -1)}[r.IntN(1+i%4)]})
-			case v.Type.Storage() == sql.StoreInts:
-				v.AppendValue(sql.Value{Type: v.Type, Int: int64(r.Uint64())})
+			case v.Type == col.TypeFloat:
+				v.AppendValue(col.Value{Type: v.Type, Float: float64(float32(r.IntN(1e5)) / 100)})
+			case v.Type.Storage() == col.StoreFloats:
+				v.AppendValue(col.Value{Type: v.Type, Float: [...]float64{r.NormFloat64(), 0.1, math.Inf(1), math.Copysign(0, -1)}[r.IntN(1+i%4)]})
+			case v.Type.Storage() == col.StoreInts:
+				v.AppendValue(col.Value{Type: v.Type, Int: int64(r.Uint64())})
 			default:
-				v.AppendValue(sql.Value{Type: v.Type, Text: strings.Repeat("\xff\x00ab", r.IntN(5))})
+				v.AppendValue(col.Value{Type: v.Type, Text: strings.Repeat("\xff\x00ab", r.IntN(5))})
 			}
 		}
 	}
@@ -80,7 +80,7 @@ func asBlock(t testing.TB, table Table) Table {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table.Rows, table.Block = sql.NewRows(columns, 0), Block(b)
+	table.Rows, table.Block = col.NewRows(columns, 0), Block(b)
 	table.HLCTimes, table.Origins = nil, nil
 	return table
 }
@@ -99,11 +99,11 @@ func encodePart(t testing.TB, s Shard, tables ...Table) []byte {
 	var days []Day // one for each table
 	for i, empty := range tables {
 		days = append(days, Day{Number: int64(i - 1), Rows: uint64(empty.Rows.Len()), Digest: Digest{byte(s.Group), byte(i)}})
-		var columns []sql.Column
+		var columns []col.Column
 		for _, c := range empty.Rows.Columns {
 			columns = append(columns, c.Column)
 		}
-		empty.Rows = sql.NewRows(columns, 0)
+		empty.Rows = col.NewRows(columns, 0)
 		if _, err := w.Table(&empty); err != nil {
 			t.Fatal(err)
 		}
@@ -167,8 +167,8 @@ func readAll(from io.Reader) (r *Reader, tables []Table, hasManifest bool, err e
 func sampleBackup(t testing.TB) (b []byte, tables []Table) {
 	r := rand.New(rand.NewPCG(1, 2))
 	child := Table{
-		Name: "p1", Stable: "pumps", Tags: pumps.Tags, Values: []sql.Value{{Type: sql.TypeNChar, Text: "Köln"}, {}}, Time: pumps.Columns[0],
-		Rows: sql.NewRows(pumps.Columns[1:], 0),
+		Name: "p1", Stable: "pumps", Tags: pumps.Tags, Values: []col.Value{{Type: col.TypeNChar, Text: "Köln"}, {}}, Time: pumps.Columns[0],
+		Rows: col.NewRows(pumps.Columns[1:], 0),
 	}
 	tables = []Table{randomTable("one", 20, r), child, randomTable("two", 3, r)}
 	withBlocks := testShard(2)
@@ -310,7 +310,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 // repetitiveBlock returns more rows of a table, in a small block that decodes to 64 KiB. The rows are
 // far larger in a KindTables frame.
 func repetitiveBlock(t *testing.T) Table {
-	table := Table{Name: "t", Continued: true, Time: pumps.Columns[0], Rows: sql.NewRows(pumps.Columns[1:], 0)}
+	table := Table{Name: "t", Continued: true, Time: pumps.Columns[0], Rows: col.NewRows(pumps.Columns[1:], 0)}
 	for ts := range int64(block.TargetRows) {
 		table.Rows.Timestamps = append(table.Rows.Timestamps, ts<<34)
 		table.Rows.Columns[0].Floats = append(table.Rows.Columns[0].Floats, math.Pi)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -63,13 +64,13 @@ func (t *Table) SchemaName(database string) sql.TableName {
 
 // Rescale converts all TIMESTAMP values of tables in place to the precision of a database, and returns
 // the tables that remain. Rounding could merge rows, so it rejects those that do not convert exactly.
-func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Table, r Report) {
+func Rescale(tables []Table, from, to col.Precision, database string) (kept []Table, r Report) {
 	inexact := fmt.Errorf("precision %s cannot hold the saved timestamps, which have precision %s", to, from)
 	for _, t := range tables {
 		// A tag belongs to all rows of its table, so one inexact tag rejects the whole table.
 		tagsFit := true
 		for i := range t.Values {
-			if v := &t.Values[i]; v.Type == sql.TypeTimestamp {
+			if v := &t.Values[i]; v.Type == col.TypeTimestamp {
 				tagsFit = tagsFit && rescale(&v.Int, from, to)
 			}
 		}
@@ -78,8 +79,8 @@ func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Ta
 			continue
 		}
 
-		var misfits sql.Bitmap
-		convert := func(times []int64, nulls sql.Bitmap) {
+		var misfits col.Bitmap
+		convert := func(times []int64, nulls col.Bitmap) {
 			for row := range times {
 				if !nulls.Get(row) && !rescale(&times[row], from, to) {
 					misfits.Set(row)
@@ -88,7 +89,7 @@ func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Ta
 		}
 		convert(t.Rows.Timestamps, nil)
 		for _, c := range t.Rows.Columns {
-			if c.Type == sql.TypeTimestamp {
+			if c.Type == col.TypeTimestamp {
 				convert(c.Ints, c.Nulls)
 			}
 		}
@@ -101,7 +102,7 @@ func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Ta
 	return kept, r
 }
 
-func rescale(ts *int64, from, to sql.Precision) (exact bool) {
+func rescale(ts *int64, from, to col.Precision) (exact bool) {
 	old := *ts
 	if factor := int64(from.Unit() / to.Unit()); factor > 0 {
 		*ts *= factor

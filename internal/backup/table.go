@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -23,18 +24,18 @@ import (
 // Stable is the definition of a super table.
 type Stable struct {
 	Name    string
-	Columns []sql.Column // the timestamp first
-	Tags    []sql.Column
+	Columns []col.Column // the timestamp first
+	Tags    []col.Column
 }
 
 // Table is a table's definition with some or all of its rows.
 type Table struct {
 	Name   string
 	Stable string       // name of the super table; empty for a plain table
-	Tags   []sql.Column // tag columns of the super table
-	Values []sql.Value  // one value per tag
-	Time   sql.Column   // the timestamp column
-	Rows   *sql.Rows
+	Tags   []col.Column // tag columns of the super table
+	Values []col.Value  // one value per tag
+	Time   col.Column   // the timestamp column
+	Rows   *col.Rows
 	// HLCTimes and Origins hold the version of each row: the HLC timestamp of the write and the
 	// cluster in which it was made.
 	HLCTimes []hlc.Timestamp
@@ -56,15 +57,15 @@ type Block struct {
 // A BlockDecoder decodes the untrusted Data of a Block into its rows, their versions and its DecodedBytes.
 // columns excludes the timestamp.
 type BlockDecoder interface {
-	DecodeStandalone(data []byte, columns []sql.Column) (_ *sql.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error)
+	DecodeStandalone(data []byte, columns []col.Column) (_ *col.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error)
 }
 
 // Frame returns the frame that defines the super table.
 func (s *Stable) Frame() Frame { return Frame{KindStable, s.append(nil)} }
 
 // Columns returns the columns of the table, the timestamp first.
-func (t *Table) Columns() []sql.Column {
-	columns := append(make([]sql.Column, 0, 1+len(t.Rows.Columns)), t.Time)
+func (t *Table) Columns() []col.Column {
+	columns := append(make([]col.Column, 0, 1+len(t.Rows.Columns)), t.Time)
 	for i := range t.Rows.Columns {
 		columns = append(columns, t.Rows.Columns[i].Column)
 	}
@@ -75,7 +76,7 @@ func (t *Table) Columns() []sql.Column {
 func (t *Table) Clip(from, to int64) {
 	lo, _ := slices.BinarySearch(t.Rows.Timestamps, from)
 	n, _ := slices.BinarySearch(t.Rows.Timestamps[lo:], to)
-	rows := sql.NewRows(t.Columns()[1:], n)
+	rows := col.NewRows(t.Columns()[1:], n)
 	if n > 0 {
 		rows.Append(t.Rows, lo, lo+n)
 	}
@@ -83,12 +84,12 @@ func (t *Table) Clip(from, to int64) {
 }
 
 // Remove removes the marked rows, and returns their number. It does not change shared slices.
-func (t *Table) Remove(marked sql.Bitmap) (removed int) {
+func (t *Table) Remove(marked col.Bitmap) (removed int) {
 	if len(marked) == 0 {
 		return 0
 	}
 	old := *t
-	t.Rows = sql.NewRows(t.Columns()[1:], 0)
+	t.Rows = col.NewRows(t.Columns()[1:], 0)
 	t.HLCTimes, t.Origins = nil, nil
 	for row := range old.Rows.Len() {
 		if !marked.Get(row) {
@@ -109,7 +110,7 @@ const (
 	maxDecodedBytes      = 4 << 20 // sum of Block.DecodedBytes in a frame
 )
 
-func appendColumns(dst []byte, list []sql.Column) []byte {
+func appendColumns(dst []byte, list []col.Column) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(list)))
 	for _, c := range list {
 		dst = append(unpack.AppendPrefixed(dst, c.Name), byte(c.Type))
@@ -119,11 +120,11 @@ func appendColumns(dst []byte, list []sql.Column) []byte {
 	return dst
 }
 
-func (r *payloadReader) readColumns() (list []sql.Column) {
+func (r *payloadReader) readColumns() (list []col.Column) {
 	for range r.UpTo(maxColumns) {
-		c := sql.Column{Name: r.Text(maxName), Type: sql.Type(r.Byte())}
+		c := col.Column{Name: r.Text(maxName), Type: col.Type(r.Byte())}
 		c.Length, c.Scale = int(r.UpTo(1<<31-1)), int(r.UpTo(1<<31-1))
-		if !c.Type.Valid() || c.Type.Storage() == sql.StoreNone {
+		if !c.Type.Valid() || c.Type.Storage() == col.StoreNone {
 			r.fail(fmt.Sprintf("invalid type %s for column %s", c.Type, c.Name))
 		}
 		if r.Err() != nil {
@@ -145,7 +146,7 @@ func (f Frame) Stable() (Stable, error) {
 		r.fail(fmt.Sprintf("frame of kind %d is not a super table", f.Kind))
 	}
 	s := Stable{Name: r.Text(maxName), Columns: r.readColumns(), Tags: r.readColumns()}
-	if len(s.Columns) < 2 || s.Columns[0].Type != sql.TypeTimestamp {
+	if len(s.Columns) < 2 || s.Columns[0].Type != col.TypeTimestamp {
 		r.fail("super table needs a timestamp and at least one other column")
 	}
 	return s, r.end()
@@ -176,7 +177,7 @@ func (t *Table) append(dst []byte) []byte {
 	dst = unpack.AppendPrefixed(unpack.AppendPrefixed(dst, t.Name), t.Stable)
 	dst = appendColumns(dst, t.Tags)
 	for i, c := range t.Tags {
-		tag := sql.Values{Column: c}
+		tag := col.Values{Column: c}
 		tag.AppendValue(t.Values[i])
 		dst = appendValues(dst, &tag)
 	}
@@ -205,7 +206,7 @@ type tableReader struct {
 }
 
 // readBlock decodes the rows and versions of a table with flagBlock.
-func (r *tableReader) readBlock(t *Table, columns []sql.Column) {
+func (r *tableReader) readBlock(t *Table, columns []col.Column) {
 	data := r.Prefixed()
 	if r.blocks == nil {
 		r.fail("unexpected block")
@@ -241,7 +242,7 @@ func (r *tableReader) readTable() (t Table) {
 	}
 
 	columns := r.readColumns()
-	if len(columns) < 2 || columns[0].Type != sql.TypeTimestamp {
+	if len(columns) < 2 || columns[0].Type != col.TypeTimestamp {
 		r.fail("table needs a timestamp and at least one other column")
 		return t
 	}
@@ -253,7 +254,7 @@ func (r *tableReader) readTable() (t Table) {
 
 	// Each row takes at least one byte. That bounds the count, so damaged input cannot cause a huge allocation.
 	rows := int(r.UpTo(uint64(len(r.Rest()))))
-	t.Rows = &sql.Rows{Timestamps: readDeltas[int64](r.payloadReader, rows)}
+	t.Rows = &col.Rows{Timestamps: readDeltas[int64](r.payloadReader, rows)}
 	t.HLCTimes = readDeltas[hlc.Timestamp](r.payloadReader, rows)
 	t.Origins = readDeltas[id.Cluster](r.payloadReader, rows)
 	for _, c := range columns[1:] {

@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -49,13 +49,13 @@ const (
 )
 
 // appendValues appends the values of a column.
-func appendValues(dst []byte, v *sql.Values) []byte {
+func appendValues(dst []byte, v *col.Values) []byte {
 	dst = appendNulls(dst, v.Nulls, v.Len())
 	switch v.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		return appendDeltas(dst, v.Ints)
-	case sql.StoreFloats:
-		return appendFloats(dst, v.Floats, v.Type == sql.TypeFloat)
+	case col.StoreFloats:
+		return appendFloats(dst, v.Floats, v.Type == col.TypeFloat)
 	}
 	for i := range v.Len() {
 		dst = binary.AppendUvarint(dst, uint64(len(v.Bytes(i))))
@@ -68,7 +68,7 @@ func appendValues(dst []byte, v *sql.Values) []byte {
 
 // appendNulls appends the byte 0 if no value is NULL. Otherwise it appends the byte 1 and
 // a bitmap with one bit per value.
-func appendNulls(dst []byte, nulls sql.Bitmap, rows int) []byte {
+func appendNulls(dst []byte, nulls col.Bitmap, rows int) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
 	for i := range rows {
@@ -85,8 +85,8 @@ func appendNulls(dst []byte, nulls sql.Bitmap, rows int) []byte {
 }
 
 // readValues decodes the output of appendValues.
-func (r *payloadReader) readValues(c sql.Column, rows int) sql.Values {
-	v := sql.Values{Column: c}
+func (r *payloadReader) readValues(c col.Column, rows int) col.Values {
+	v := col.Values{Column: c}
 	if r.Byte() == 1 {
 		for i, octet := range r.Bytes(uint64(rows+7) / 8) {
 			for bit := range 8 {
@@ -97,10 +97,10 @@ func (r *payloadReader) readValues(c sql.Column, rows int) sql.Values {
 		}
 	}
 	switch c.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		v.Ints = readDeltas[int64](r, rows)
-	case sql.StoreFloats:
-		v.Floats = r.readFloats(rows, c.Type == sql.TypeFloat)
+	case col.StoreFloats:
+		v.Floats = r.readFloats(rows, c.Type == col.TypeFloat)
 	default:
 		r.readTexts(&v, rows)
 	}
@@ -108,7 +108,7 @@ func (r *payloadReader) readValues(c sql.Column, rows int) sql.Values {
 }
 
 // readTexts decodes a string column into v: the length of each value, and then the bytes of all.
-func (r *payloadReader) readTexts(v *sql.Values, rows int) {
+func (r *payloadReader) readTexts(v *col.Values, rows int) {
 	if rows > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
 		return

@@ -7,20 +7,20 @@ import (
 	"math"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // Adopted is a saved table with the names and types of a Schema.
 type Adopted struct {
-	Columns, Tags []sql.Values // both nil if the table cannot be stored at all
-	Misfits       sql.Bitmap   // the rows that cannot be stored
+	Columns, Tags []col.Values // both nil if the table cannot be stored at all
+	Misfits       col.Bitmap   // the rows that cannot be stored
 	Reason        error        // of the first misfit, or nil
 }
 
 // Adopt extends s for a table that was saved under another schema. columns excludes the timestamp, and
 // each tag has one value. A column or tag that s cannot hold is left out, so only the rows that have a
 // value in it are misfits. The result may share memory with the arguments, which do not change.
-func (s *Schema) Adopt(columns, tags []sql.Values) (a Adopted) {
+func (s *Schema) Adopt(columns, tags []col.Values) (a Adopted) {
 	a.Tags = a.adoptList(&s.Tags, &s.Columns, tags, columns)
 	if a.Reason != nil {
 		return Adopted{Reason: a.Reason}
@@ -33,7 +33,7 @@ func (s *Schema) Adopt(columns, tags []sql.Values) (a Adopted) {
 }
 
 // adoptList adopts the columns of one role into l. other and savedOther are those of the other role.
-func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fitted []sql.Values) {
+func (a *Adopted) adoptList(l, other *List, saved, savedOther []col.Values) (fitted []col.Values) {
 	used := make(map[string]bool, len(saved))
 	isSaved := make(map[string]bool, len(saved))
 	for i := range saved {
@@ -56,7 +56,7 @@ func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fit
 			v = a.convert(&v, to)
 		}
 
-		_, err := l.check([]sql.Column{v.Column}, other)
+		_, err := l.check([]col.Column{v.Column}, other)
 		if used[v.Name] {
 			err = fmt.Errorf("two saved %ss would share the name %q", l.Kind(), v.Name)
 		}
@@ -78,7 +78,7 @@ func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fit
 
 // savedName returns the name in l for a saved column. Of a field and a tag with one key, the first to
 // arrive gets the exact name, so the two schemas may have chosen differently.
-func (l *List) savedName(name string, other *List, savedOther []sql.Values) string {
+func (l *List) savedName(name string, other *List, savedOther []col.Values) string {
 	if !l.Has(name) && strings.Contains(name, "__") {
 		for i := range savedOther {
 			if exact := savedOther[i].Name; l.Has(exact) && AlternateName(exact, l.Kind()) == name {
@@ -91,8 +91,8 @@ func (l *List) savedName(name string, other *List, savedOther []sql.Values) stri
 }
 
 // convert returns numbers in another type, and rejects the rows for which that is not exact.
-func (a *Adopted) convert(v *sql.Values, to sql.Type) sql.Values {
-	out := sql.Values{Column: sql.Column{Name: v.Name, Type: to, Length: to.Width()}}
+func (a *Adopted) convert(v *col.Values, to col.Type) col.Values {
+	out := col.Values{Column: col.Column{Name: v.Name, Type: to, Length: to.Width()}}
 	inexact := InexactError(out.Column, v.Type)
 	for row := range v.Len() {
 		value := v.Value(row)
@@ -114,7 +114,7 @@ func (a *Adopted) convert(v *sql.Values, to sql.Type) sql.Values {
 }
 
 // reject marks a row as a misfit, unless it has no value in v.
-func (a *Adopted) reject(v *sql.Values, row int, reason error) {
+func (a *Adopted) reject(v *col.Values, row int, reason error) {
 	if !v.Nulls.Get(row) {
 		a.Misfits.Set(row)
 		a.Reason = cmp.Or(a.Reason, reason)

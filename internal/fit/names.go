@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -99,7 +100,7 @@ func HashedName(key string, maxBytes int) string {
 		return r
 	}, key)
 	suffix := "__" + HashOf(key)
-	return sql.Truncate(start, maxBytes-len(suffix)) + suffix
+	return printable.Truncate(start, maxBytes-len(suffix)) + suffix
 }
 
 // HashOf returns 16 digits of the MD5 of key.

@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // Number converts a value between numeric types, and reports whether the result is exactly the same
 // number. A value is an integer, or the math.Float64bits of a finite float.
-func Number(value uint64, from, to sql.Type) (_ uint64, exact bool) {
+func Number(value uint64, from, to col.Type) (_ uint64, exact bool) {
 	x := math.Float64frombits(value)
-	if from == sql.TypeUBigInt {
+	if from == col.TypeUBigInt {
 		x = float64(value)
 	} else if from.Integer() {
 		x = float64(int64(value))
@@ -24,7 +24,7 @@ func Number(value uint64, from, to sql.Type) (_ uint64, exact bool) {
 	if from.Integer() {
 		whole, isWhole = value, true
 	}
-	if to == sql.TypeUBigInt {
+	if to == col.TypeUBigInt {
 		return whole, isWhole && x >= 0
 	}
 	overflows := x > 0 && int64(whole) < 0
@@ -43,6 +43,6 @@ func integerOf(x float64) (uint64, bool) {
 }
 
 // InexactError reports a value for which Number has failed.
-func InexactError(column sql.Column, from sql.Type) error {
+func InexactError(column col.Column, from col.Type) error {
 	return fmt.Errorf("field type conflict: %q is %s, which cannot hold this %s exactly", column.Name, column.Type, from)
 }

@@ -5,12 +5,12 @@ import (
 	"math/big"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // encode returns x as a value of type t, if t can hold it.
-func encode(x *big.Float, t sql.Type) (uint64, bool) {
-	if t == sql.TypeUBigInt {
+func encode(x *big.Float, t col.Type) (uint64, bool) {
+	if t == col.TypeUBigInt {
 		u, accuracy := x.Uint64()
 		return u, x.IsInt() && accuracy == big.Exact
 	}
@@ -23,7 +23,7 @@ func encode(x *big.Float, t sql.Type) (uint64, bool) {
 }
 
 func TestNumberAgreesWithExactArithmetic(t *testing.T) {
-	types := []sql.Type{sql.TypeTinyInt, sql.TypeInt, sql.TypeBigInt, sql.TypeUTinyInt, sql.TypeUInt, sql.TypeUBigInt, sql.TypeFloat, sql.TypeDouble}
+	types := []col.Type{col.TypeTinyInt, col.TypeInt, col.TypeBigInt, col.TypeUTinyInt, col.TypeUInt, col.TypeUBigInt, col.TypeFloat, col.TypeDouble}
 	var numbers []*big.Float
 	for exponent := range 130 {
 		for _, offset := range []float64{-1, 0, 0.5, 1} {

@@ -14,25 +14,26 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // SameType reports whether two columns differ at most in their name and their text length.
-func SameType(a, b sql.Column) bool {
-	if a.Type == sql.TypeDecimal && a.Length != b.Length {
+func SameType(a, b col.Column) bool {
+	if a.Type == col.TypeDecimal && a.Length != b.Length {
 		return false
 	}
 	return a.Type == b.Type && a.Scale == b.Scale
 }
 
 // Widens reports whether to is a longer text column of the same type as from. Length zero is unlimited.
-func Widens(from, to sql.Column) bool {
-	isText := from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal
+func Widens(from, to col.Column) bool {
+	isText := from.Type.Storage() == col.StoreBytes && from.Type != col.TypeDecimal
 	return isText && from.Type == to.Type && cmp.Or(to.Length, math.MaxInt) > cmp.Or(from.Length, math.MaxInt)
 }
 
 // Converts reports whether MODIFY COLUMN can change the type of a column, and keep its values.
-func Converts(from, to sql.Type) bool { return from.Integer() && to == sql.TypeDouble }
+func Converts(from, to col.Type) bool { return from.Integer() && to == col.TypeDouble }
 
 // A Schema is a super table with its planned changes.
 type Schema struct {
@@ -46,8 +47,8 @@ type Schema struct {
 // A List is either the columns or the tags of a Schema.
 type List struct {
 	tags      bool
-	stored    []sql.Column
-	planned   []sql.Column     // starts with stored, possibly widened; shares its memory until the first change
+	stored    []col.Column
+	planned   []col.Column     // starts with stored, possibly widened; shares its memory until the first change
 	finder    sql.ColumnFinder // finds the stored columns; may be nil
 	byName    map[string]int   // the columns that finder lacks
 	freeText  int              // that remains of sql.MaxDeclarationBytes
@@ -61,12 +62,12 @@ type List struct {
 
 // New returns a Schema without changes. columns starts with the timestamp. allowWide says whether the
 // schema may become wide (sql.IsWide).
-func New(columns, tags []sql.Column, allowWide bool) *Schema {
+func New(columns, tags []col.Column, allowWide bool) *Schema {
 	return NewIndexed(columns, nil, tags, allowWide)
 }
 
 // NewIndexed is like New. If finder is not nil, it saves building an index of the columns.
-func NewIndexed(columns []sql.Column, finder sql.ColumnFinder, tags []sql.Column, allowWide bool) *Schema {
+func NewIndexed(columns []col.Column, finder sql.ColumnFinder, tags []col.Column, allowWide bool) *Schema {
 	s := &Schema{
 		Columns: List{stored: columns, finder: finder, maxCount: sql.NarrowColumns, freeBytes: sql.NarrowRowBytes},
 		Tags:    List{stored: tags, maxCount: sql.NarrowTags, freeBytes: sql.NarrowTagBytes, tags: true},
@@ -123,7 +124,7 @@ func (s *Schema) LearnLimit(refused sql.Alteration) {
 
 // Extend adds or widens the columns and tags of one row, whose names must be distinct. If it returns an
 // error, s is unchanged.
-func (s *Schema) Extend(columns, tags []sql.Column) error {
+func (s *Schema) Extend(columns, tags []col.Column) error {
 	spareRowBytes, err := s.Columns.check(columns, &s.Tags)
 	if err != nil {
 		return err
@@ -147,11 +148,11 @@ func (s *Schema) Extend(columns, tags []sql.Column) error {
 }
 
 // CanHold reports whether the type and length of one column fit s, after adding or widening it if necessary.
-func (s *Schema) CanHold(c sql.Column) bool {
+func (s *Schema) CanHold(c col.Column) bool {
 	if s.Frozen != nil && s.Columns.needsChange(c) {
 		return false
 	}
-	_, err := s.Columns.check([]sql.Column{c}, &s.Tags)
+	_, err := s.Columns.check([]col.Column{c}, &s.Tags)
 	return err == nil
 }
 
@@ -174,7 +175,7 @@ func (s *Schema) Alterations() (list []sql.Alteration) {
 }
 
 // Planned returns the columns of l with all changes. The caller must not modify the result.
-func (l *List) Planned() []sql.Column { return l.planned }
+func (l *List) Planned() []col.Column { return l.planned }
 
 // Has reports whether a stored or planned column has the name.
 func (l *List) Has(name string) bool {
@@ -182,12 +183,12 @@ func (l *List) Has(name string) bool {
 	return ok
 }
 
-func (l *List) hasAll(columns []sql.Column) bool {
-	return !slices.ContainsFunc(columns, func(c sql.Column) bool { return !l.Has(c.Name) })
+func (l *List) hasAll(columns []col.Column) bool {
+	return !slices.ContainsFunc(columns, func(c col.Column) bool { return !l.Has(c.Name) })
 }
 
 // needsChange reports whether c is new, or wider than its column.
-func (l *List) needsChange(c sql.Column) bool { return !l.Has(c.Name) || l.growth(c) > 0 }
+func (l *List) needsChange(c col.Column) bool { return !l.Has(c.Name) || l.growth(c) > 0 }
 
 // HasStored reports whether a stored column has the name.
 func (l *List) HasStored(name string) bool {
@@ -197,7 +198,7 @@ func (l *List) HasStored(name string) bool {
 
 // TypeFor returns the type in which the named column stores a value of type t. If that differs from t,
 // the value must pass Number.
-func (l *List) TypeFor(name string, t sql.Type) sql.Type {
+func (l *List) TypeFor(name string, t col.Type) col.Type {
 	if i, ok := l.index(name); ok && t.Numeric() && l.planned[i].Type.Numeric() {
 		return l.planned[i].Type
 	}
@@ -206,9 +207,9 @@ func (l *List) TypeFor(name string, t sql.Type) sql.Type {
 
 // TagTypeFor returns the type in which the named tag stores a collector's value of type t. A VARCHAR
 // holds any NCHAR, so lines can reach a super table that was created in SQL.
-func (l *List) TagTypeFor(name string, t sql.Type) sql.Type {
-	if i, ok := l.index(name); ok && t == sql.TypeNChar && l.planned[i].Type == sql.TypeVarchar {
-		return sql.TypeVarchar
+func (l *List) TagTypeFor(name string, t col.Type) col.Type {
+	if i, ok := l.index(name); ok && t == col.TypeNChar && l.planned[i].Type == col.TypeVarchar {
+		return col.TypeVarchar
 	}
 	return t
 }
@@ -224,7 +225,7 @@ func (l *List) Kind() string {
 func (l *List) allows(freeBytes int) bool { return freeBytes >= 0 || l.allowWide }
 
 // growth returns the bytes that l needs in addition to hold c.
-func (l *List) growth(c sql.Column) int {
+func (l *List) growth(c col.Column) int {
 	i, ok := l.index(c.Name)
 	switch {
 	case !ok:
@@ -236,7 +237,7 @@ func (l *List) growth(c sql.Column) int {
 }
 
 // put adds a column, or replaces it with a wider one.
-func (l *List) put(c sql.Column) {
+func (l *List) put(c col.Column) {
 	l.beginChanges()
 	l.freeBytes -= l.growth(c)
 	if i, ok := l.index(c.Name); ok {
@@ -249,8 +250,8 @@ func (l *List) put(c sql.Column) {
 
 // A TypeError reports a value whose column or tag has another type.
 type TypeError struct {
-	Column sql.Column
-	Sent   sql.Type
+	Column col.Column
+	Sent   col.Type
 	kind   string
 }
 
@@ -259,7 +260,7 @@ func (e *TypeError) Error() string {
 }
 
 // check returns the bytes that would stay free if l held the needed columns, or why it cannot hold them.
-func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err error) {
+func (l *List) check(needed []col.Column, other *List) (spareBytes int, err error) {
 	if slices.ContainsFunc(needed, l.needsChange) {
 		l.beginChanges()
 	}
@@ -270,7 +271,7 @@ func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err erro
 			return 0, &TypeError{Column: l.planned[i], Sent: c.Type, kind: l.Kind()}
 		case !ok && other.Has(c.Name):
 			return 0, fmt.Errorf("%q is a %s, not a %s", c.Name, other.Kind(), l.Kind())
-		case !ok && len(l.planned) > 0 && l.planned[0].Type == sql.TypeJSON:
+		case !ok && len(l.planned) > 0 && l.planned[0].Type == col.TypeJSON:
 			return 0, fmt.Errorf("tag %q cannot be added, because a JSON tag must be the only one", c.Name)
 		case !ok:
 			count++
@@ -290,7 +291,7 @@ const minTextLength = 16
 // extend adds or widens columns that have passed check. To make ALTER rare, it rounds the lengths of
 // texts up to a power of two. That takes at most half of the spare bytes of a schema that is not wide,
 // so that rounding alone does not make it wide.
-func (l *List) extend(needed []sql.Column, spareBytes int) {
+func (l *List) extend(needed []col.Column, spareBytes int) {
 	for _, c := range needed {
 		if l.growth(c) == 0 {
 			continue
@@ -307,11 +308,11 @@ func (l *List) extend(needed []sql.Column, spareBytes int) {
 }
 
 // Length returns the smallest length of a column of type t that holds text.
-func Length(t sql.Type, text []byte) int {
+func Length(t col.Type, text []byte) int {
 	switch t {
-	case sql.TypeJSON:
+	case col.TypeJSON:
 		return sql.NarrowTagBytes
-	case sql.TypeNChar:
+	case col.TypeNChar:
 		return max(1, utf8.RuneCount(text))
 	}
 	return max(1, len(text))

@@ -3,6 +3,7 @@ package fit
 import (
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -24,9 +25,9 @@ func DerivedName(column, name string) string {
 }
 
 // IsSummary reports whether a rollup has written a super table with these columns, here or in another cluster.
-func IsSummary(columns []sql.Column) bool {
+func IsSummary(columns []col.Column) bool {
 	end := sql.FindColumn(columns, nil, WindowEndColumn)
-	return end > 0 && columns[end].Type == sql.TypeTimestamp && sql.FindColumn(columns, nil, RowCountColumn) > 0
+	return end > 0 && columns[end].Type == col.TypeTimestamp && sql.FindColumn(columns, nil, RowCountColumn) > 0
 }
 
 // IsBookkeeping reports whether a column of a summary is one of those above.

@@ -71,3 +71,21 @@ func (w writer) Write(b []byte) (int, error) {
 	}
 	return len(b), nil
 }
+
+// Truncate returns at most limit bytes from the start of s without splitting a character.
+func Truncate(s string, limit int) string {
+	if len(s) <= limit {
+		return s
+	}
+	n := limit
+	for n > max(0, limit-utf8.UTFMax) && !utf8.RuneStart(s[n]) {
+		n--
+	}
+	return s[:n]
+}
+
+// clipBytes is the length of the longest input that an error quotes.
+const clipBytes = 100
+
+// Clip shortens s for an error message.
+func Clip(s string) string { return Truncate(s, clipBytes) }

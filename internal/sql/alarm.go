@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -128,7 +129,7 @@ func (s *CreateAlarm) String() string {
 	if s.Until != nil {
 		text += " UNTIL " + s.Until.String()
 	}
-	return text + when(s.Since != "", " SINCE "+quoteString(s.Since))
+	return text + when(s.Since != "", " SINCE "+col.Quote(s.Since))
 }
 
 // Permissions implements Statement. Dropping or clearing the alarm needs the same.

@@ -3,6 +3,8 @@ package sql
 import (
 	"fmt"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file holds the statements that change an existing table: ALTER TABLE and DELETE. Each has
@@ -26,18 +28,18 @@ var alterWords = [...]string{AlterAdd: "ADD", AlterDrop: "DROP", AlterModify: "M
 type Alteration struct {
 	Action  AlterAction
 	Tag     bool
-	Column  Column // only Name is set for DROP and RENAME
-	NewName string // for RENAME
+	Column  col.Column // only Name is set for DROP and RENAME
+	NewName string     // for RENAME
 }
 
 // ToDouble reports whether a is MODIFY COLUMN name DOUBLE.
 func (a Alteration) ToDouble() bool {
-	return a.Action == AlterModify && !a.Tag && a.Column.Type == TypeDouble
+	return a.Action == AlterModify && !a.Tag && a.Column.Type == col.TypeDouble
 }
 
 // ConvertColumn returns the statement that turns an integer column of a super table into DOUBLE.
 func ConvertColumn(stable TableName, column string) *AlterTable {
-	c := Column{Name: column, Type: TypeDouble, Length: TypeDouble.Width()}
+	c := col.Column{Name: column, Type: col.TypeDouble, Length: col.TypeDouble.Width()}
 	return &AlterTable{Table: stable, Stable: true, Alteration: Alteration{Action: AlterModify, Column: c}}
 }
 
@@ -160,7 +162,7 @@ func (a Alteration) String() string {
 	case AlterRename:
 		return out + quoteName(a.Column.Name) + " " + quoteName(a.NewName)
 	}
-	return out + a.Column.String()
+	return out + Declare(a.Column)
 }
 
 // String implements Statement.

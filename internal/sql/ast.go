@@ -1,6 +1,10 @@
 package sql
 
-import "time"
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
+)
 
 // This file declares Statement and the syntax trees of most statements. ddl.go, account.go,
 // query.go and show.go parse them, and print.go prints most of them. The other statements are
@@ -110,8 +114,8 @@ type Use struct{ Database string }
 type CreateTable struct {
 	Table       TableName
 	IfNotExists bool
-	Columns     []Column
-	Tags        []Column
+	Columns     []col.Column
+	Tags        []col.Column
 	TTLDays     uint32
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -115,7 +116,7 @@ func (s *ResumeTransaction) String() string { return fmt.Sprint("RESUME TRANSACT
 
 // String implements Statement.
 func (s *AlterLabels) String() string {
-	return fmt.Sprintf("ALTER DNODE %d LABELS %s", s.Dnode, quoteString(s.Labels))
+	return fmt.Sprintf("ALTER DNODE %d LABELS %s", s.Dnode, col.Quote(s.Labels))
 }
 
 // Permissions implements Statement.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -32,7 +33,7 @@ type Batches struct {
 func (s *Batches) HasShifts() bool { return s.hasShifts }
 
 // Doubts holds the doubts of the timestamps in some batches, by row. Rows past the end of a list have none.
-type Doubts map[*Rows][]Doubt
+type Doubts map[*col.Rows][]Doubt
 
 // Doubts returns the doubts of all rows that have been read, or nil if all their timestamps are exact.
 func (s *Batches) Doubts() (all Doubts) {
@@ -49,7 +50,7 @@ func (s *Batches) Doubts() (all Doubts) {
 }
 
 // Stamp returns the timestamp of a row with its doubt.
-func (d Doubts) Stamp(rows *Rows, row int) Stamp {
+func (d Doubts) Stamp(rows *col.Rows, row int) Stamp {
 	s := Stamp{Time: rows.Timestamps[row]}
 	if list := d[rows]; row < len(list) {
 		s.Doubt = list[row]
@@ -71,7 +72,7 @@ type ColumnFinder interface {
 }
 
 // FindColumn returns the index in table of the column with a name, or -1. finder may be nil.
-func FindColumn(table []Column, finder ColumnFinder, name string) int {
+func FindColumn(table []col.Column, finder ColumnFinder, name string) int {
 	if finder == nil || table[0].Name == name {
 		return indexOf(table, name)
 	}
@@ -86,11 +87,11 @@ func FindColumn(table []Column, finder ColumnFinder, name string) int {
 // For a table (ts, a, b) and INSERT INTO t (b, ts), names is [b, ts] and named is [b]. plan sends
 // the first value of each group to rows.Columns[0], and the second to rows.Timestamps.
 type batch struct {
-	table []Column // all columns of the table, the timestamp first
-	names []string // the INSERT's column list; empty means all columns
-	plan  []slot   // one slot for each value of a group; the slots point into rows
-	named []Column // the columns in names, without the timestamp; unused if names is empty
-	rows  Rows
+	table []col.Column // all columns of the table, the timestamp first
+	names []string     // the INSERT's column list; empty means all columns
+	plan  []slot       // one slot for each value of a group; the slots point into rows
+	named []col.Column // the columns in names, without the timestamp; unused if names is empty
+	rows  col.Rows
 
 	doubts []Doubt // of the timestamps, up to the last one that has any
 }
@@ -110,7 +111,7 @@ func (s *Batches) Reset() {
 }
 
 // batchFor returns the batch for the named columns of table, and starts a new one if necessary.
-func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
+func (s *Batches) batchFor(table []col.Column, names []string) (*batch, error) {
 	for _, b := range s.all[max(0, s.used-maxCachedBatches):s.used] {
 		// The tables of a super table share one column slice, so comparing addresses is enough.
 		if &b.table[0] == &table[0] && len(b.table) == len(table) && slices.Equal(b.names, names) {
@@ -123,8 +124,8 @@ func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 		}
 	}
 	width := cmp.Or(len(names), len(table))
-	s.Memory.Charge(alloc.Size[batch](1) + alloc.Size[slot](width) + alloc.Size[Values](width))
-	s.Memory.Charge(alloc.Size[string](cap(names)) + alloc.Size[Column](len(names)))
+	s.Memory.Charge(alloc.Size[batch](1) + alloc.Size[slot](width) + alloc.Size[col.Values](width))
+	s.Memory.Charge(alloc.Size[string](cap(names)) + alloc.Size[col.Column](len(names)))
 	if s.used == len(s.all) {
 		s.all = append(s.all, &batch{})
 	}
@@ -136,11 +137,11 @@ func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 
 // slot is the destination of the values at one position in the value groups of an INSERT.
 type slot struct {
-	column    *Column
-	values    *Values          // nil for the timestamp column
+	column    *col.Column
+	values    *col.Values      // nil for the timestamp column
 	ints      *[]int64         // destination of integer values
 	memory    *alloc.Allocator // of ints
-	storage   Storage
+	storage   col.Storage
 	delim     byte  // the delimiter after the value: a comma or the closing parenthesis
 	isFloat32 bool  // round to 32 bits
 	limit     int   // maximum length of a VARCHAR in bytes; -1 for other types
@@ -203,7 +204,7 @@ const maxLinearNames = 16
 
 // columnIndexes returns the index in table of each named column. It returns an error if a name is
 // unknown or repeated, or if the timestamp column is missing.
-func columnIndexes(table []Column, finder ColumnFinder, names []string) ([]int, error) {
+func columnIndexes(table []col.Column, finder ColumnFinder, names []string) ([]int, error) {
 	find := func(name string) int { return FindColumn(table, finder, name) }
 	if finder == nil && len(names) > maxLinearNames {
 		at := make(map[string]int, len(table))
@@ -219,7 +220,7 @@ func columnIndexes(table []Column, finder ColumnFinder, names []string) ([]int, 
 	}
 
 	indexes := make([]int, len(names))
-	seen := make(Bitmap, (len(table)+63)/64)
+	seen := make(col.Bitmap, (len(table)+63)/64)
 	for k, name := range names {
 		i := find(name)
 		if i < 0 {
@@ -240,13 +241,13 @@ func columnIndexes(table []Column, finder ColumnFinder, names []string) ([]int, 
 
 // newSlot returns a slot that stores the values of c in column i of rows, or in the timestamps if
 // i is negative.
-func newSlot(c *Column, i int, rows *Rows) slot {
-	info := &types[c.Type]
-	sl := slot{column: c, storage: info.storage, min: info.min, max: info.max, isFloat32: c.Type == TypeFloat, limit: -1}
-	if c.Type == TypeUBigInt {
+func newSlot(c *col.Column, i int, rows *col.Rows) slot {
+	sl := slot{column: c, storage: c.Type.Storage(), isFloat32: c.Type == col.TypeFloat, limit: -1}
+	sl.min, sl.max = c.Type.Range()
+	if c.Type == col.TypeUBigInt {
 		sl.max = math.MaxInt64 // larger values take the slow path
 	}
-	if c.Type == TypeVarchar {
+	if c.Type == col.TypeVarchar {
 		sl.limit = c.Length
 	}
 	if i < 0 {

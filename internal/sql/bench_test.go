@@ -5,13 +5,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // sensorTable is the schema of a typical table.
-var sensorTable = []Column{
-	{Name: "ts", Type: TypeTimestamp, Length: 8},
-	{Name: "v", Type: TypeDouble, Length: 8},
-	{Name: "n", Type: TypeInt, Length: 4},
+var sensorTable = []col.Column{
+	{Name: "ts", Type: col.TypeTimestamp, Length: 8},
+	{Name: "v", Type: col.TypeDouble, Length: 8},
+	{Name: "n", Type: col.TypeInt, Length: 4},
 }
 
 // sensorInsert returns an INSERT with the given number of rows. It appends extra to the values of
@@ -25,10 +27,10 @@ func sensorInsert(rows int, extra string) string {
 	return b.String()
 }
 
-func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
+func benchmarkInsert(b *testing.B, table []col.Column, rows int, statement string) {
 	m := TimeContext{Now: time.Unix(1714550400, 0), Zone: time.UTC}
 	var batches Batches
-	var into *Rows
+	var into *col.Rows
 	b.SetBytes(int64(len(statement)))
 	b.ReportAllocs()
 	for b.Loop() {
@@ -39,7 +41,7 @@ func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
 		insert := s.(*Insert)
 		batches.Reset()
 		for insert.Next() {
-			if into, _, err = insert.Read(table, m, Millisecond, &batches); err != nil {
+			if into, _, err = insert.Read(table, m, col.Millisecond, &batches); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -51,7 +53,7 @@ func benchmarkInsert(b *testing.B, table []Column, rows int, statement string) {
 }
 
 func BenchmarkInsert(b *testing.B) {
-	text := append(sensorTable[:3:3], Column{Name: "s", Type: TypeVarchar, Length: 32})
+	text := append(sensorTable[:3:3], col.Column{Name: "s", Type: col.TypeVarchar, Length: 32})
 	b.Run("1000", func(b *testing.B) { benchmarkInsert(b, sensorTable, 1000, sensorInsert(1000, "")) })
 	b.Run("tables", func(b *testing.B) { benchmarkInsert(b, sensorTable, 1000, tablesInsert(1000, "")) })
 	b.Run("using", func(b *testing.B) {

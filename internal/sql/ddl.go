@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -24,12 +25,7 @@ const (
 	NarrowColumns  = 4096
 	NarrowTags     = 128
 	NarrowRowBytes = 64 << 10
-	NarrowTagBytes = maxTagBytes
-
-	maxTagBytes     = 16 << 10
-	maxVarcharBytes = 65517 // the space that a row has for a single data column
-	maxNCharChars   = maxVarcharBytes / 4
-	maxBlobBytes    = 4 << 20
+	NarrowTagBytes = col.MaxJSONBytes
 )
 
 // create parses the rest of a CREATE statement.
@@ -381,9 +377,9 @@ func (p *parser) usingAt() (u Using, values int) {
 }
 
 // columns parses (name type, ...), with at most limit entries.
-func (p *parser) columns(limit int) []Column {
+func (p *parser) columns(limit int) []col.Column {
 	p.expectSymbol("(")
-	list := []Column{p.column()}
+	list := []col.Column{p.column()}
 	for p.acceptSymbol(",") {
 		list = append(list, p.column())
 		if len(list) > limit {
@@ -394,7 +390,7 @@ func (p *parser) columns(limit int) []Column {
 	return list
 }
 
-func (p *parser) column() Column {
+func (p *parser) column() col.Column {
 	name := p.columnIdent()
 	c := p.columnType(name)
 	if p.skipColumnOptions(); p.is("primary") {
@@ -406,17 +402,17 @@ func (p *parser) column() Column {
 }
 
 // typeNames maps the type keywords of CREATE TABLE to types.
-var typeNames = map[string]Type{
-	"bool": TypeBool, "tinyint": TypeTinyInt, "smallint": TypeSmallInt, "int": TypeInt, "integer": TypeInt,
-	"bigint": TypeBigInt, "float": TypeFloat, "double": TypeDouble, "varchar": TypeVarchar, "binary": TypeVarchar,
-	"timestamp": TypeTimestamp, "nchar": TypeNChar, "json": TypeJSON, "varbinary": TypeVarBinary,
-	"decimal": TypeDecimal, "blob": TypeBlob, "geometry": TypeGeometry,
+var typeNames = map[string]col.Type{
+	"bool": col.TypeBool, "tinyint": col.TypeTinyInt, "smallint": col.TypeSmallInt, "int": col.TypeInt, "integer": col.TypeInt,
+	"bigint": col.TypeBigInt, "float": col.TypeFloat, "double": col.TypeDouble, "varchar": col.TypeVarchar, "binary": col.TypeVarchar,
+	"timestamp": col.TypeTimestamp, "nchar": col.TypeNChar, "json": col.TypeJSON, "varbinary": col.TypeVarBinary,
+	"decimal": col.TypeDecimal, "blob": col.TypeBlob, "geometry": col.TypeGeometry,
 }
 
 // columnType parses a type and returns a column with that type and the given name.
-func (p *parser) columnType(name string) Column {
-	c := Column{Name: name, Type: typeNames[fold(p.tok.text)]}
-	if p.tok.kind != word || c.Type == TypeNull {
+func (p *parser) columnType(name string) col.Column {
+	c := col.Column{Name: name, Type: typeNames[fold(p.tok.text)]}
+	if p.tok.kind != word || c.Type == col.TypeNull {
 		p.unsupported("changing only the column option ", []string{"encode", "compress", "level"})
 		p.unsupported("the type ", []string{"mediumblob"})
 		p.unexpected()
@@ -424,17 +420,17 @@ func (p *parser) columnType(name string) Column {
 	}
 
 	p.advance()
-	if c.Type >= TypeTinyInt && c.Type <= TypeBigInt && p.accept("unsigned") {
-		c.Type += TypeUTinyInt - TypeTinyInt
+	if c.Type >= col.TypeTinyInt && c.Type <= col.TypeBigInt && p.accept("unsigned") {
+		c.Type += col.TypeUTinyInt - col.TypeTinyInt
 	}
 
-	_, c.Length = c.Type.lengthRange()
+	_, c.Length = c.Type.LengthRange()
 	switch c.Type {
-	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
+	case col.TypeVarchar, col.TypeNChar, col.TypeVarBinary, col.TypeGeometry:
 		c.Length = p.length(uint64(c.Length))
-	case TypeDecimal:
+	case col.TypeDecimal:
 		if !p.acceptSymbol("(") {
-			p.fail(ErrDecimal)
+			p.fail(col.ErrDecimal)
 		}
 		c.Length = int(p.uint(38))
 		if p.acceptSymbol(",") {
@@ -456,23 +452,10 @@ func (p *parser) length(limit uint64) int {
 	return int(n)
 }
 
-// MaxBytes returns the maximum size of a value of c in a row.
-func (c Column) MaxBytes() int {
-	switch c.Type {
-	case TypeNChar:
-		return 4*c.Length + 2
-	case TypeVarchar, TypeVarBinary, TypeGeometry:
-		return c.Length + 2
-	case TypeBlob:
-		return 16 // the contents are stored outside the row
-	}
-	return c.Length
-}
-
 // CheckTable returns an error if CREATE would refuse a table with these columns and tags.
-func CheckTable(columns, tags []Column) error {
-	if columns[0].Type != TypeTimestamp {
-		return errorf(errcode.FirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
+func CheckTable(columns, tags []col.Column) error {
+	if columns[0].Type != col.TypeTimestamp {
+		return errorf(errcode.FirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", Declare(columns[0]))
 	}
 
 	declarationBytes := 0
@@ -486,7 +469,7 @@ func CheckTable(columns, tags []Column) error {
 		switch {
 		case seen[c.Name]:
 			return errorf(errcode.DuplicateColumn, "Duplicated column names: %s appears twice", c.Name)
-		case c.Type == TypeJSON && (!tag || len(tags) > 1):
+		case c.Type == col.TypeJSON && (!tag || len(tags) > 1):
 			return errorf(errcode.Invalid, "Invalid parameters: %s: JSON is allowed only as the single tag of a super table", c.Name)
 		}
 		seen[c.Name] = true
@@ -507,17 +490,8 @@ func CheckTable(columns, tags []Column) error {
 	return nil
 }
 
-// DeclarationBytes returns an upper bound of the length of c in the column list of a CREATE statement.
-func (c Column) DeclarationBytes() int {
-	n := len(c.Name) + len("`` , ") + len(c.Type.String())
-	if c.Type.Storage() == StoreBytes || c.Type == TypeDecimal {
-		n += len("(38, 38)")
-	}
-	return n
-}
-
 // DeclaredBytes returns the sum of the MaxBytes of columns.
-func DeclaredBytes(columns []Column) (bytes int) {
+func DeclaredBytes(columns []col.Column) (bytes int) {
 	for _, c := range columns {
 		bytes += c.MaxBytes()
 	}
@@ -526,7 +500,7 @@ func DeclaredBytes(columns []Column) (bytes int) {
 
 // IsWide reports whether a schema exceeds the limits of TDengine. Only a super
 // table may, because each of its children may use other columns and tags.
-func IsWide(columns, tags []Column) bool {
+func IsWide(columns, tags []col.Column) bool {
 	tooMany := len(columns) > NarrowColumns || len(tags) > NarrowTags
 	return tooMany || DeclaredBytes(tags) > NarrowTagBytes || DeclaredBytes(columns) > NarrowRowBytes
 }

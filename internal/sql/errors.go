@@ -2,33 +2,22 @@ package sql
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file defines the errors for invalid statements, with the numeric codes that TDengine's
 // clients expect.
 
-// Code is the error code that clients see. Package errcode lists the values.
-type Code uint16
+// Error describes an invalid statement. All errors that this package returns have type *Error.
+type Error = errcode.Error
 
-// Error describes an invalid statement with a numeric code and a message. All errors that this
-// package returns have type *Error.
-type Error struct {
-	Code Code
-	Text string
-	Pos  int // 1-based byte offset of the cause in the statement, for Locate; 0 if unknown
-}
-
-// Error returns the message without the code.
-func (e *Error) Error() string { return e.Text }
-
-// SQLCode returns the code as a plain integer, for callers that do not import this package.
-func (e *Error) SQLCode() uint16 { return uint16(e.Code) }
+// Code is the error code that clients see.
+type Code = errcode.Code
 
 // Locate returns an *Error that appends " (line L, column C)" to the message of err, if err has a
 // position in statement. Otherwise it returns err. Columns count characters. The result has no
@@ -44,37 +33,13 @@ func Locate(err error, statement string) error {
 	return errorf(e.Code, "%s (line %d, column %d)", err, line, column)
 }
 
-// codeOf returns the code of the *Error in err's chain. It returns zero if there is none, that is,
-// for nil and for any other error.
-func codeOf(err error) Code {
-	if e, ok := errors.AsType[*Error](err); ok {
-		return e.Code
-	}
-	return 0
-}
-
 // errorf returns an *Error with the given code and a formatted message.
 func errorf(code Code, format string, args ...any) error {
-	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
+	return errcode.Errorf(code, format, args...)
 }
-
-// nearBytes is the maximum number of bytes of a statement that an error quotes.
-const nearBytes = 100
 
 // clip shortens s for an error message.
-func clip(s string) string { return Truncate(s, nearBytes) }
-
-// Truncate returns at most limit bytes from the start of s without splitting a character.
-func Truncate(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	n := limit
-	for n > max(0, limit-utf8.UTFMax) && !utf8.RuneStart(s[n]) {
-		n--
-	}
-	return s[:n]
-}
+func clip(s string) string { return printable.Clip(s) }
 
 // Unsupported returns the error for a feature of TDengine that this version lacks.
 func Unsupported(feature string) error {
@@ -92,7 +57,6 @@ const insteadOfSubscriptions = "there are no subscriptions; poll with SELECT ...
 var (
 	ErrSubscriptions = UnsupportedUse("a consumer of topics", insteadOfSubscriptions)
 	ErrOpenTSDB      = UnsupportedUse("the OpenTSDB protocol", "send InfluxDB line protocol; Telegraf can convert to it")
-	ErrDecimal       = UnsupportedUse("the type DECIMAL", "use DOUBLE, or BIGINT in the smallest unit for exact values")
 )
 
 // subscriptionWords are the keywords and system tables that belong to subscriptions.

@@ -1,6 +1,9 @@
 package sql
 
-import "github.com/tarbitrator/tarbitrator/internal/errcode"
+import (
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+)
 
 // This file declares the expression tree and parses it by recursive descent. There is one method
 // for each precedence level, from the lowest to the highest: expr (OR), conjunction (AND), negation
@@ -30,7 +33,7 @@ type Star struct{ Database, Table string }
 // Literal is a constant. Its type is NULL, BOOL, BIGINT, DOUBLE or VARCHAR, or BIGINT UNSIGNED for
 // an integer too large for BIGINT.
 type Literal struct {
-	Value Value
+	Value col.Value
 	// written is the source text of a number. A text column stores this text, so 0450 is stored
 	// as "0450".
 	written string
@@ -44,7 +47,7 @@ type Call struct {
 	Name string // lower case
 	Args []Expr
 	// Type is the target type of CAST(x AS type). It is zero for other functions.
-	Type Column
+	Type col.Column
 	Pos  int // see Ref.Pos
 }
 
@@ -271,7 +274,7 @@ func (p *parser) signed() Expr {
 func (p *parser) primary() Expr {
 	switch p.tok.kind {
 	case text:
-		v := Value{Type: TypeVarchar, Text: p.tok.string()}
+		v := col.Value{Type: col.TypeVarchar, Text: p.tok.string()}
 		doubleQuoted := p.src[p.tok.pos] == '"'
 		p.advance()
 		return &Literal{Value: v, DoubleQuoted: doubleQuoted, stored: p.stored}
@@ -305,9 +308,9 @@ func (p *parser) wordExpr() Expr {
 	case p.accept("null"):
 		return &Literal{}
 	case p.accept("true"):
-		return &Literal{Value: Bool(true)}
+		return &Literal{Value: col.Bool(true)}
 	case p.accept("false"):
-		return &Literal{Value: Bool(false)}
+		return &Literal{Value: col.Bool(false)}
 	case p.accept("case"):
 		return p.caseExpr()
 	case p.is("select") && p.src[p.last-1] == '(':
@@ -397,14 +400,14 @@ func (p *parser) trimArguments(c *Call) {
 }
 
 // castType parses the type of a CAST. A text type without a length gets the maximum length.
-func (p *parser) castType() Column {
+func (p *parser) castType() col.Column {
 	t := typeNames[fold(p.tok.text)]
-	if p.tok.kind != word || t.Storage() != StoreBytes || p.peek().text == "(" {
+	if p.tok.kind != word || t.Storage() != col.StoreBytes || p.peek().text == "(" {
 		return p.columnType("")
 	}
 	p.advance()
-	_, length := t.lengthRange()
-	return Column{Type: t, Length: length}
+	_, length := t.LengthRange()
+	return col.Column{Type: t, Length: length}
 }
 
 // caseExpr parses the rest of a CASE expression. Each WHEN counts as an operator.
@@ -473,7 +476,7 @@ func (p *parser) keyOf(r *Ref) Expr {
 	if !p.acceptSymbol("->") {
 		return r
 	}
-	return p.binary(OpKey, r, &Literal{Value: Value{Type: TypeVarchar, Text: p.stringLit()}})
+	return p.binary(OpKey, r, &Literal{Value: col.Value{Type: col.TypeVarchar, Text: p.stringLit()}})
 }
 
 // keys parses the expression list of GROUP BY or PARTITION BY.

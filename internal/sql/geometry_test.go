@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -32,8 +33,8 @@ func FuzzGeometry(tf *testing.F) {
 		f.Add(wkt)
 	}
 	f.Fuzz(func(t *testing.T, wkt string) {
-		literal := &Literal{Value: Value{Type: TypeVarchar, Text: wkt}}
-		v, err := testTimeContext.Scalar(literal, Column{Type: TypeGeometry, Length: 80}, Millisecond)
+		literal := &Literal{Value: col.Value{Type: col.TypeVarchar, Text: wkt}}
+		v, err := testTimeContext.Scalar(literal, col.Column{Type: col.TypeGeometry, Length: 80}, col.Millisecond)
 		if want, known := shapes[wkt]; known && (hex.EncodeToString([]byte(v.Text)) != want || (err != nil) != (want == "")) {
 			t.Errorf("%s: got %x, %v; want %s", clip(wkt), v.Text, err, want)
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file is the text of the SQL manual. The parser uses it only to suggest keywords.
@@ -697,28 +699,28 @@ func (o *option) values() string {
 }
 
 // typeTexts describes the types whose description cannot be generated from an integer range.
-var typeTexts = map[Type]string{
-	TypeBool:      "TRUE or FALSE",
-	TypeUBigInt:   fmt.Sprint("0 to ", uint64(math.MaxUint64)),
-	TypeFloat:     "a 32-bit floating-point number",
-	TypeDouble:    "a 64-bit floating-point number",
-	TypeTimestamp: "a time, in the precision of the database",
-	TypeVarchar:   fmt.Sprint("a string of at most n bytes, n up to ", maxVarcharBytes),
-	TypeNChar:     fmt.Sprint("a string of at most n characters, n up to ", maxNCharChars),
-	TypeVarBinary: "at most n bytes",
-	TypeGeometry:  "a 2D shape: WKT in, at most n bytes of WKB out",
-	TypeBlob:      "only NULL in this version",
-	TypeJSON:      "a JSON object, as the only tag; an empty one is NULL",
-	TypeDecimal:   "not in this version",
+var typeTexts = map[col.Type]string{
+	col.TypeBool:      "TRUE or FALSE",
+	col.TypeUBigInt:   fmt.Sprint("0 to ", uint64(math.MaxUint64)),
+	col.TypeFloat:     "a 32-bit floating-point number",
+	col.TypeDouble:    "a 64-bit floating-point number",
+	col.TypeTimestamp: "a time, in the precision of the database",
+	col.TypeVarchar:   fmt.Sprint("a string of at most n bytes, n up to ", col.MaxVarcharBytes),
+	col.TypeNChar:     fmt.Sprint("a string of at most n characters, n up to ", col.MaxNCharChars),
+	col.TypeVarBinary: "at most n bytes",
+	col.TypeGeometry:  "a 2D shape: WKT in, at most n bytes of WKB out",
+	col.TypeBlob:      "only NULL in this version",
+	col.TypeJSON:      "a JSON object, as the only tag; an empty one is NULL",
+	col.TypeDecimal:   "not in this version",
 }
 
 func typeTable() [][]string {
 	rows := [][]string{{"type", "holds"}}
-	for t := TypeBool; int(t) < len(types); t++ {
+	for t := col.TypeBool; t <= col.TypeGeometry; t++ {
 		if !t.Valid() {
 			continue
 		}
-		length := when(t == TypeVarchar || t == TypeNChar || t == TypeVarBinary || t == TypeGeometry, "(n)")
+		length := when(t == col.TypeVarchar || t == col.TypeNChar || t == col.TypeVarBinary || t == col.TypeGeometry, "(n)")
 		names, holds := t.String()+length, typeTexts[t]
 		for word, same := range typeNames { // no type has more than two names
 			if same == t && word != fold(t.String()) {
@@ -726,7 +728,8 @@ func typeTable() [][]string {
 			}
 		}
 		if holds == "" && t.Integer() {
-			holds = fmt.Sprint(types[t].min, " to ", types[t].max)
+			smallest, largest := t.Range()
+			holds = fmt.Sprint(smallest, " to ", largest)
 		}
 		rows = append(rows, []string{names, holds})
 	}

@@ -37,7 +37,7 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 	for _, topic := range Grammar {
 		for _, example := range slices.Concat(topic.Examples, topic.Unsupported) {
 			s, err := Parse(example)
-			if err != nil && (codeOf(err) != errcode.NotSupported || slices.Contains(topic.Examples, example)) {
+			if err != nil && (errcode.Of(err) != errcode.NotSupported || slices.Contains(topic.Examples, example)) {
 				t.Errorf("%s: %v", example, err)
 			}
 			statements[fmt.Sprintf("%T", s)] = true

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -115,7 +116,7 @@ func MayBeValue(r *Ref) bool { return r.Name != "tbname" && r.Name != "_rowts" &
 
 // asNullTest returns IF(condition, 1, NULL) IS NOT NULL.
 func asNullTest(condition Expr) Expr {
-	one, null := &Literal{Value: Value{Type: TypeBigInt, Int: 1}}, &Literal{}
+	one, null := &Literal{Value: col.Value{Type: col.TypeBigInt, Int: 1}}, &Literal{}
 	return &IsNull{X: &Call{Name: "if", Args: []Expr{condition, one, null}}, Not: true}
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -95,7 +96,7 @@ func (s *Insert) Next() bool {
 // rows has only the columns that the statement names, in the statement's order, so its size is
 // proportional to the text. Times are evaluated at tc in precision p. After an error, the contents
 // of the batches are undefined. The caller must handle Batches.Doubts before it writes the rows.
-func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
+func (s *Insert) Read(table []col.Column, tc TimeContext, p col.Precision, into *Batches) (rows *col.Rows, first int, err error) {
 	s.unread = false
 	if s.super != nil && len(s.super.tags) == 0 {
 		s.p.fail(errorf(errcode.ColumnName, "Invalid column name: tbname: %s is not a super table", s.super.using.Table))
@@ -122,11 +123,11 @@ func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches
 // the parser, one at a time.
 type reader struct {
 	p         *parser
-	plan      []slot // the destination in rows of each value of a group
-	rows      *Rows  // the batch to append to; it may hold rows of earlier tables
-	first     int    // index in rows of this table's first row
+	plan      []slot    // the destination in rows of each value of a group
+	rows      *col.Rows // the batch to append to; it may hold rows of earlier tables
+	first     int       // index in rows of this table's first row
 	timeCtx   TimeContext
-	precision Precision
+	precision col.Precision
 
 	// These serve timestamps that are given as text.
 	batches *Batches
@@ -176,14 +177,14 @@ func (r *reader) parseGroup(s string, i int) int {
 			i++
 		}
 		switch dst.storage {
-		case StoreInts:
+		case col.StoreInts:
 			n, stop := fastInt(s, i)
 			if stop > i && stop < len(s) && s[stop] == dst.delim && n >= dst.min && n <= dst.max {
 				*dst.ints = append(alloc.Grow(dst.memory, *dst.ints, 1), n)
 				i = stop + 1
 				continue
 			}
-		case StoreFloats:
+		case col.StoreFloats:
 			f, stop := fastFloat(s, i)
 			if stop > i && stop < len(s) && s[stop] == dst.delim {
 				if dst.isFloat32 {
@@ -193,7 +194,7 @@ func (r *reader) parseGroup(s string, i int) int {
 				i = stop + 1
 				continue
 			}
-		case StoreBytes:
+		case col.StoreBytes:
 			stop := plainString(s, i)
 			if stop < len(s) && s[stop] == dst.delim && stop-i-2 <= dst.limit { // the length without the two quotes
 				dst.values.AppendText(s[i+1 : stop-1])
@@ -244,17 +245,17 @@ func (r *reader) parseValue(dst *slot, i int) int {
 		v = r.parseConstant()
 	}
 	if p.err != nil {
-		if code := codeOf(p.err); code != errcode.Syntax && code != errcode.Incomplete {
+		if code := errcode.Of(p.err); code != errcode.Syntax && code != errcode.Incomplete {
 			p.err = r.annotate(p.err, dst)
 		}
 		return -1
 	}
 
-	v, err := r.timeCtx.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, dst.column, r.precision)
+	v, err := r.timeCtx.coerce(col.Constant{Value: v, Written: p.src[first.pos:max(first.pos, p.last)]}, dst.column, r.precision)
 	if err == nil && dst.values == nil && v.IsNull() {
 		err = errorf(errcode.ValueType, "Invalid value type: the timestamp cannot be NULL")
 	}
-	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
+	for err == nil && v.Type == col.TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")
 		p.advance()
 		d := p.duration()
@@ -287,20 +288,20 @@ func (r *reader) parseValue(dst *slot, i int) int {
 
 // parseKeyText consumes a row's timestamp if it is a valid time in quotes, with or without the keyword
 // TIMESTAMP. Otherwise it consumes nothing, and returns NULL.
-func (r *reader) parseKeyText(dst *slot) (Value, Doubt) {
+func (r *reader) parseKeyText(dst *slot) (col.Value, Doubt) {
 	if dst.values != nil {
-		return Value{}, Doubt{}
+		return col.Value{}, Doubt{}
 	}
 	p := r.p
 	before := p.mark()
 	if p.tok.kind == text || p.accept("timestamp") && p.tok.kind == text {
 		if stamp, err := r.stamps.parse(p.tok.string(), r.timeCtx.Zone, r.precision); err == nil {
 			p.advance()
-			return Value{Type: TypeTimestamp, Int: stamp.Time}, stamp.Doubt
+			return col.Value{Type: col.TypeTimestamp, Int: stamp.Time}, stamp.Doubt
 		}
 	}
 	p.reset(before)
-	return Value{}, Doubt{}
+	return col.Value{}, Doubt{}
 }
 
 // isNull reports whether s begins with NULL, in any case, directly followed by delim.
@@ -310,7 +311,7 @@ func isNull(s string, delim byte) bool {
 
 // annotate adds the current row number and the column name to err.
 func (r *reader) annotate(err error, c *slot) error {
-	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.rowNumber(), c.column.Name)
+	return errorf(valueCode(errcode.Of(err)), "%s (row %d, column %s)", err, r.rowNumber(), c.column.Name)
 }
 
 // rowNumber returns the 1-based number of the value group being parsed. That group has filled only some
@@ -350,11 +351,11 @@ func (r *reader) badDelimiter(first token, dst *slot) {
 }
 
 // parseConstant consumes and returns one value. NOW and TODAY yield TIMESTAMP values.
-func (r *reader) parseConstant() Value {
+func (r *reader) parseConstant() col.Value {
 	p := r.p
 	switch p.tok.kind {
 	case text:
-		v := Value{Type: TypeVarchar, Text: p.tok.string()}
+		v := col.Value{Type: col.TypeVarchar, Text: p.tok.string()}
 		p.advance()
 		return v
 	case integer, decimal:
@@ -371,22 +372,22 @@ func (r *reader) parseConstant() Value {
 		p.fail(errValueExpression)
 	}
 	p.unexpected()
-	return Value{}
+	return col.Value{}
 }
 
-func (r *reader) parseWordConstant() Value {
+func (r *reader) parseWordConstant() col.Value {
 	p := r.p
 	switch {
 	case p.accept("null"):
-		return Value{}
+		return col.Value{}
 	case p.accept("true"):
-		return Bool(true)
+		return col.Bool(true)
 	case p.accept("false"):
-		return Bool(false)
+		return col.Bool(false)
 	case p.accept("timestamp"):
 		ts, err := r.timeCtx.ParseTime(p.stringLit(), r.precision)
 		p.check(err)
-		return Value{Type: TypeTimestamp, Int: ts}
+		return col.Value{Type: col.TypeTimestamp, Int: ts}
 	case p.is("now"), p.is("today"):
 		at := r.timeCtx.Now
 		if p.is("today") {
@@ -398,13 +399,13 @@ func (r *reader) parseWordConstant() Value {
 		}
 		ts, err := toTimestamp(at, r.precision)
 		p.check(err)
-		return Value{Type: TypeTimestamp, Int: ts}
+		return col.Value{Type: col.TypeTimestamp, Int: ts}
 	case p.peek().text == "(":
 		p.fail(errValueExpression)
 	}
 
 	p.unexpected()
-	return Value{}
+	return col.Value{}
 }
 
 // tableHeader is the source text of a table's clause in an INSERT, without the table name and tag values:
@@ -529,15 +530,15 @@ func (p *parser) plainConstant(l *Literal, delim string) bool {
 	}
 	endsAt := func(j int) bool { return j > i && j < len(s) && s[j] == delim[0] }
 	if n, j := fastInt(s, i); endsAt(j) {
-		*l, p.pos = Literal{Value: Value{Type: TypeBigInt, Int: n}, written: s[i:j]}, j+1
+		*l, p.pos = Literal{Value: col.Value{Type: col.TypeBigInt, Int: n}, written: s[i:j]}, j+1
 		return true
 	}
 	if f, j := fastFloat(s, i); endsAt(j) {
-		*l, p.pos = Literal{Value: Value{Type: TypeDouble, Float: f}, written: s[i:j]}, j+1
+		*l, p.pos = Literal{Value: col.Value{Type: col.TypeDouble, Float: f}, written: s[i:j]}, j+1
 		return true
 	}
 	if j := plainString(s, i); endsAt(j) {
-		*l, p.pos = Literal{Value: Value{Type: TypeVarchar, Text: s[i+1 : j-1]}}, j+1
+		*l, p.pos = Literal{Value: col.Value{Type: col.TypeVarchar, Text: s[i+1 : j-1]}}, j+1
 		return true
 	}
 	return false

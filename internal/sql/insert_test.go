@@ -12,28 +12,29 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // everyType has a column of every type that rows can hold.
-var everyType = []Column{
-	{Name: "ts", Type: TypeTimestamp, Length: 8},
-	{Name: "b", Type: TypeBool, Length: 1},
-	{Name: "i8", Type: TypeTinyInt, Length: 1},
-	{Name: "i32", Type: TypeInt, Length: 4},
-	{Name: "i64", Type: TypeBigInt, Length: 8},
-	{Name: "u8", Type: TypeUTinyInt, Length: 1},
-	{Name: "u64", Type: TypeUBigInt, Length: 8},
-	{Name: "f32", Type: TypeFloat, Length: 4},
-	{Name: "f64", Type: TypeDouble, Length: 8},
-	{Name: "s", Type: TypeVarchar, Length: 12},
-	{Name: "n", Type: TypeNChar, Length: 4},
-	{Name: "x", Type: TypeVarBinary, Length: 6},
-	{Name: "t2", Type: TypeTimestamp, Length: 8},
+var everyType = []col.Column{
+	{Name: "ts", Type: col.TypeTimestamp, Length: 8},
+	{Name: "b", Type: col.TypeBool, Length: 1},
+	{Name: "i8", Type: col.TypeTinyInt, Length: 1},
+	{Name: "i32", Type: col.TypeInt, Length: 4},
+	{Name: "i64", Type: col.TypeBigInt, Length: 8},
+	{Name: "u8", Type: col.TypeUTinyInt, Length: 1},
+	{Name: "u64", Type: col.TypeUBigInt, Length: 8},
+	{Name: "f32", Type: col.TypeFloat, Length: 4},
+	{Name: "f64", Type: col.TypeDouble, Length: 8},
+	{Name: "s", Type: col.TypeVarchar, Length: 12},
+	{Name: "n", Type: col.TypeNChar, Length: 4},
+	{Name: "x", Type: col.TypeVarBinary, Length: 6},
+	{Name: "t2", Type: col.TypeTimestamp, Length: 8},
 }
 
-var testTags = []Column{{Name: "site", Type: TypeVarchar, Length: 8}, {Name: "line", Type: TypeInt, Length: 4}}
+var testTags = []col.Column{{Name: "site", Type: col.TypeVarchar, Length: 8}, {Name: "line", Type: col.TypeInt, Length: 4}}
 
 var testTimeContext = TimeContext{
 	Now:  time.Date(2024, 5, 1, 8, 30, 0, 123456789, time.UTC),
@@ -42,7 +43,7 @@ var testTimeContext = TimeContext{
 
 // readAll parses an INSERT whose tables all have the columns of everyType. It returns the targets
 // and the rows of each table.
-func readAll(statement string) (targets []string, batches []*Rows, err error) {
+func readAll(statement string) (targets []string, batches []*col.Rows, err error) {
 	s, err := Parse(statement)
 	insert, ok := s.(*Insert)
 	if err != nil || !ok { // another kind of statement has no rows
@@ -50,7 +51,7 @@ func readAll(statement string) (targets []string, batches []*Rows, err error) {
 	}
 	for insert.Next() {
 		insert.SetTags(testTags)
-		rows, _, err := insert.Read(everyType, testTimeContext, Millisecond, &Batches{})
+		rows, _, err := insert.Read(everyType, testTimeContext, col.Millisecond, &Batches{})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -61,7 +62,7 @@ func readAll(statement string) (targets []string, batches []*Rows, err error) {
 }
 
 // cell returns the value in row i and column c of everyType as text.
-func cell(r *Rows, i, c int) string {
+func cell(r *col.Rows, i, c int) string {
 	if c == 0 {
 		return strconv.FormatInt(r.Timestamps[i], 10)
 	}
@@ -70,11 +71,11 @@ func cell(r *Rows, i, c int) string {
 			return r.Columns[k].Value(i).SQL()
 		}
 	}
-	return Value{}.SQL()
+	return col.Value{}.SQL()
 }
 
 func TestInsertTextRoundTrip(t *testing.T) {
-	values := []Value{
+	values := []col.Value{
 		{Int: -5}, {Int: 1}, {Int: -128}, {Int: 7}, {Int: -1 << 63}, {Int: 255}, {Int: -1}, {Float: float64(float32(0.1))}, {Float: -1e-300},
 		{Text: "\\x';--\n\\%\xff"}, {Text: "größ"}, {Text: `\x41`}, {Int: 1714550400000},
 	}
@@ -82,7 +83,7 @@ func TestInsertTextRoundTrip(t *testing.T) {
 	for i, c := range everyType {
 		names, values[i].Type = append(names, c.Name), c.Type
 	}
-	values[3] = Value{}
+	values[3] = col.Value{}
 	text := InsertText(TableName{Database: "d", Name: "Select"}, names, values)
 	_, batches, err := readAll(text)
 	if err != nil || strings.Contains(text, "\n") {
@@ -319,9 +320,9 @@ func printTarget(t *Target) string {
 // Rows have only the columns that the statement names, in the statement's order, however wide the
 // table is.
 func TestInsertStoresOnlyNamedColumns(t *testing.T) {
-	wide := []Column{{Name: "ts", Type: TypeTimestamp}}
+	wide := []col.Column{{Name: "ts", Type: col.TypeTimestamp}}
 	for i := range NarrowColumns - 1 {
-		wide = append(wide, Column{Name: fmt.Sprint("c", i), Type: TypeBigInt})
+		wide = append(wide, col.Column{Name: fmt.Sprint("c", i), Type: col.TypeBigInt})
 	}
 	for _, c := range []struct {
 		names string
@@ -341,7 +342,7 @@ func TestInsertStoresOnlyNamedColumns(t *testing.T) {
 		}
 		insert := s.(*Insert)
 		insert.Next()
-		rows, _, err := insert.Read(wide, testTimeContext, Millisecond, &Batches{})
+		rows, _, err := insert.Read(wide, testTimeContext, col.Millisecond, &Batches{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -370,7 +371,7 @@ func TestInsertReusesRows(t *testing.T) {
 			insert := s.(*Insert)
 			insert.Next()
 			batches.Reset()
-			rows, _, err := insert.Read(everyType, testTimeContext, Millisecond, &batches)
+			rows, _, err := insert.Read(everyType, testTimeContext, col.Millisecond, &batches)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -397,7 +398,7 @@ func TestInsertAllocatesNothingPerRow(t *testing.T) {
 			}
 			insert := s.(*Insert)
 			for insert.Next() {
-				if _, _, err := insert.Read(sensorTable, testTimeContext, Millisecond, into); err != nil {
+				if _, _, err := insert.Read(sensorTable, testTimeContext, col.Millisecond, into); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -409,7 +410,7 @@ func TestInsertAllocatesNothingPerRow(t *testing.T) {
 }
 
 func TestTagValues(t *testing.T) {
-	tags := []Column{{Name: "site", Type: TypeVarchar, Length: 4}, {Name: "floor", Type: TypeTinyInt}, {Name: "since", Type: TypeTimestamp}}
+	tags := []col.Column{{Name: "site", Type: col.TypeVarchar, Length: 4}, {Name: "floor", Type: col.TypeTinyInt}, {Name: "since", Type: col.TypeTimestamp}}
 	tests := []struct{ using, want string }{
 		{"TAGS ('a', 3, now)", "'a' 3 1714552200123"},
 		{"TAGS (NULL, '3', '2024-05-01T08:00:00Z')", "NULL 3 1714550400000"},
@@ -429,7 +430,7 @@ func TestTagValues(t *testing.T) {
 			t.Errorf("%s: %v", tt.using, err)
 			continue
 		}
-		values, err := testTimeContext.TagValues(s.(*CreateChildTables).Tables[0].Using, tags, Millisecond)
+		values, err := testTimeContext.TagValues(s.(*CreateChildTables).Tables[0].Using, tags, col.Millisecond)
 		var parts []string
 		for _, v := range values {
 			parts = append(parts, v.SQL())
@@ -462,7 +463,7 @@ func TestFastNumbersAgreeWithStrconv(t *testing.T) {
 }
 
 // printRows formats r as an INSERT into a table with the columns of everyType.
-func printRows(r *Rows) string {
+func printRows(r *col.Rows) string {
 	var b strings.Builder
 	b.WriteString("INSERT INTO t VALUES ")
 	for i := range r.Len() {

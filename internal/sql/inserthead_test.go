@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -28,7 +29,7 @@ func describeInsert(tables string, noReuse bool) string {
 	insert, batches := s.(*Insert), &Batches{}
 	for insert.Next() {
 		insert.SetTags(testTags)
-		rows, first, err := insert.Read(everyType, testTimeContext, Millisecond, batches)
+		rows, first, err := insert.Read(everyType, testTimeContext, col.Millisecond, batches)
 		fmt.Fprintln(&out, printTarget(insert.Target()))
 		for i := first; err == nil && i < rows.Len(); i++ {
 			for c := range everyType {

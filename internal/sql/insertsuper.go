@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -25,9 +26,9 @@ type superClause struct {
 	using  Using
 
 	// split sets these fields.
-	tags              []Column // all tags of the super table
-	columns           []string // names without tbname and tags
-	tagsAt, columnsAt []int    // indexes in names
+	tags              []col.Column // all tags of the super table
+	columns           []string     // names without tbname and tags
+	tagsAt, columnsAt []int        // indexes in names
 
 	// These fields describe the group that was scanned last.
 	pending bool   // its values have not been read yet
@@ -59,14 +60,14 @@ func (s *Insert) nextChild() bool {
 
 // SetTags supplies the tags of the current table. It must precede Read, because a column list with
 // tbname mixes tags and columns. The tag values of such a target are valid only after Read.
-func (s *Insert) SetTags(tags []Column) {
+func (s *Insert) SetTags(tags []col.Column) {
 	if s.super != nil {
 		s.target.Columns = s.super.split(tags)
 	}
 }
 
 // split separates the names of tags from the names of columns, and returns the latter.
-func (c *superClause) split(tags []Column) []string {
+func (c *superClause) split(tags []col.Column) []string {
 	if slices.Equal(tags, c.tags) {
 		return c.columns
 	}

@@ -1,6 +1,10 @@
 package sql
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
+)
 
 // This file splits a statement into tokens, and resolves the quotes and escapes in them. Keywords
 // are ordinary words here; the parser recognizes them.
@@ -144,41 +148,13 @@ func (l *lexer) skipWord(i int) int {
 	return i
 }
 
-func (l *lexer) skipDigits(i int) int {
-	for i < len(l.src) && isDigit(l.src[i]) {
-		i++
-	}
-	return i
-}
-
 // number scans a number, such as 12, 1.5, .5, 1e-3, 0x1F or 0b101, or a duration, such as 10s or
 // 0.5h.
 func (l *lexer) number(start int) token {
-	i := l.skipDigits(start)
-	t := token{kind: integer, pos: start}
-
-	loneZero := i < len(l.src) && i == start+1 && l.src[start] == '0'
-	isHex := loneZero && (l.src[i] == 'x' || l.src[i] == 'X')
-	isBinary := loneZero && l.src[i]|0x20 == 'b' && i+1 < len(l.src) && isDigit(l.src[i+1])
-	if isHex || isBinary {
-		l.pos = l.skipWord(i)
-		t.text = l.src[start:l.pos]
-		return t
-	}
-
-	if i < len(l.src) && l.src[i] == '.' {
-		t.kind = decimal
-		i = l.skipDigits(i + 1)
-	}
-	if i < len(l.src) && l.src[i]|0x20 == 'e' {
-		j := i + 1
-		if j < len(l.src) && (l.src[j] == '+' || l.src[j] == '-') {
-			j++
-		}
-		if k := l.skipDigits(j); k > j {
-			t.kind = decimal
-			i = k
-		}
+	i, isInteger := col.ScanNumber(l.src, start)
+	t := token{kind: decimal, pos: start}
+	if isInteger {
+		t.kind = integer
 	}
 
 	if stop := l.skipWord(i); stop > i {

@@ -4,14 +4,16 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // TestBulkAppendsOfNulls compares Append and AppendNulls with appending one value at a time.
 func TestBulkAppendsOfNulls(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	for _, v := range []Value{{Type: TypeInt, Int: 1}, {Type: TypeDouble, Float: 1}, {Type: TypeVarchar, Text: "a"}} {
-		column := Column{Type: v.Type}
-		src, got, want := Values{Column: column}, Values{Column: column}, Values{Column: column}
+	for _, v := range []col.Value{{Type: col.TypeInt, Int: 1}, {Type: col.TypeDouble, Float: 1}, {Type: col.TypeVarchar, Text: "a"}} {
+		column := col.Column{Type: v.Type}
+		src, got, want := col.Values{Column: column}, col.Values{Column: column}, col.Values{Column: column}
 		for i := range 400 {
 			if i < 300 && (i < 140 || random.IntN(20) == 0) {
 				src.AppendNull()

@@ -2,15 +2,11 @@ package sql
 
 import (
 	"encoding/binary"
-	"math"
-	"strconv"
-
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
-// This file converts the text of numbers to values. parseNumber handles every number token. fastInt
+// This file converts the text of numbers to values. col.ParseNumber handles every number token. fastInt
 // and fastFloat are the fast path of INSERT: they scan the common forms directly from the
-// statement, and leave all others to parseNumber.
+// statement, and leave all others to col.ParseNumber.
 
 // pow10 holds the powers of ten that a float64 represents exactly.
 var pow10 = [...]float64{
@@ -100,46 +96,4 @@ func fastFloat(s string, i int) (f float64, stop int) {
 		f = -f // preserves negative zero
 	}
 	return f, j
-}
-
-// parseNumber returns the value of a number token, negated if minus is set. An integer gets the
-// first of BIGINT, BIGINT UNSIGNED and DOUBLE that can hold it; a decimal is a DOUBLE.
-func parseNumber(t token, minus bool) (Value, error) {
-	if t.kind == integer {
-		base, digits := 10, t.text
-		if len(digits) > 2 && digits[0] == '0' {
-			switch digits[1] | 0x20 {
-			case 'x':
-				base, digits = 16, digits[2:]
-			case 'b':
-				base, digits = 2, digits[2:]
-			}
-		}
-
-		u, err := strconv.ParseUint(digits, base, 64)
-		switch {
-		case err == nil && minus && u <= 1<<63:
-			return Value{Type: TypeBigInt, Int: -int64(u)}, nil
-		case err == nil && !minus && u <= math.MaxInt64:
-			return Value{Type: TypeBigInt, Int: int64(u)}, nil
-		case err == nil && !minus:
-			return Value{Type: TypeUBigInt, Int: int64(u)}, nil
-		case base != 10:
-			return Value{}, errorf(errcode.Syntax, "syntax error near \"%s\": not a number of at most 64 bits", clip(t.text))
-		}
-	}
-
-	f, err := strconv.ParseFloat(t.text, 64)
-	if err != nil {
-		return Value{}, errorf(errcode.OutOfRange, "Value out of range: %s", clip(t.text))
-	}
-	if minus {
-		f = -f
-	}
-	return Value{Type: TypeDouble, Float: f}, nil
-}
-
-// formatFloat formats a finite f with an exponent, so that it parses as a DOUBLE again.
-func formatFloat(f float64) string {
-	return strconv.FormatFloat(f, 'e', -1, 64)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -20,13 +21,13 @@ import (
 // checked against each other. The other options, including WAL_RETENTION_SIZE, exist only as a
 // Setting.
 type DatabaseOptions struct {
-	Replica         int64     // default 1
-	Quorum          int64     // no effect, only checked against Replica; default 1
-	Strict          string    // no effect, only shown; default on
-	DurationMinutes int64     // no effect on storage, only shown and checked against KEEP; default 10 days
-	KeepMinutes     [3]int64  // KEEP a,b,c; only the last sets the retention; default 3650 days each
-	Precision       Precision // default ms
-	VGroups         int64     // default 2
+	Replica         int64         // default 1
+	Quorum          int64         // no effect, only checked against Replica; default 1
+	Strict          string        // no effect, only shown; default on
+	DurationMinutes int64         // no effect on storage, only shown and checked against KEEP; default 10 days
+	KeepMinutes     [3]int64      // KEEP a,b,c; only the last sets the retention; default 3650 days each
+	Precision       col.Precision // default ms
+	VGroups         int64         // default 2
 }
 
 // set stores the value of s, if d has a field for it.
@@ -46,7 +47,7 @@ func (d *DatabaseOptions) set(s Setting) {
 		}
 	case "precision":
 		// The offsets 0, 3 and 6 give the three Precision values.
-		d.Precision = Precision(strings.Index("ms us ns", s.Text) / 3)
+		d.Precision = col.Precision(strings.Index("ms us ns", s.Text) / 3)
 	case "vgroups":
 		d.VGroups = s.Ints[0]
 	}
@@ -243,7 +244,7 @@ func (p *parser) optionInt(o *option) int64 {
 	}
 	written := p.tok.text
 	v := p.number(minus)
-	if p.err == nil && (v.Type != TypeBigInt || v.Int < o.min || v.Int > o.max) {
+	if p.err == nil && (v.Type != col.TypeBigInt || v.Int < o.min || v.Int > o.max) {
 		if minus {
 			written = "-" + written
 		}
@@ -298,7 +299,7 @@ func (p *parser) minutes(o *option, written string) int64 {
 	n := int64(-1)
 	switch {
 	case p.tok.kind == integer:
-		if v := p.number(false); v.Type == TypeBigInt && v.Int <= o.max {
+		if v := p.number(false); v.Type == col.TypeBigInt && v.Int <= o.max {
 			n = v.Int * day
 		}
 	case p.tok.kind == span && written != "days":
@@ -390,7 +391,7 @@ func (s Setting) String() string {
 	name := strings.ToUpper(s.Option)
 	switch o.form {
 	case formText:
-		return name + " " + quoteString(s.Text)
+		return name + " " + col.Quote(s.Text)
 	case formSeconds:
 		return name + " " + FormatDegrade(time.Duration(s.Ints[0]))
 	case formSpan:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -246,7 +247,7 @@ func TestApplyAltersOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := DefaultOptions()
-	want.Replica, want.Quorum, want.Precision = 2, 2, Microsecond
+	want.Replica, want.Quorum, want.Precision = 2, 2, col.Microsecond
 	want.KeepMinutes = [3]int64{200 * day, 300 * day, 300 * day}
 	if got != want {
 		t.Errorf("got %+v\nwant %+v", got, want)
@@ -409,7 +410,7 @@ func TestUnsupportedStatements(t *testing.T) {
 		"SHOW TRANSACTION 1",
 		"SHOW VARIABLES LIKE 'a%'",
 	} {
-		if _, _, err := readAll(statement); codeOf(err) != errcode.NotSupported {
+		if _, _, err := readAll(statement); errcode.Of(err) != errcode.NotSupported {
 			t.Errorf("%s: got %v, want errcode.NotSupported", statement, err)
 		}
 	}

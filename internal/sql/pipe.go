@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -401,7 +402,7 @@ type keyList []string
 
 func (l *keyList) add(given bool, key, value string) {
 	if given {
-		*l = append(*l, "'"+key+"'="+quoteString(value))
+		*l = append(*l, "'"+key+"'="+col.Quote(value))
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file holds the statements about sites and the roles of dnodes. All of
@@ -55,14 +57,14 @@ func (p *parser) alterSite() Statement {
 
 // String implements Statement.
 func (s *AlterPrimarySite) String() string {
-	return "ALTER CLUSTER PRIMARY SITE " + quoteString(s.Site)
+	return "ALTER CLUSTER PRIMARY SITE " + col.Quote(s.Site)
 }
 
 // String implements Statement.
-func (s *Switchover) String() string { return "ALTER CLUSTER SWITCHOVER TO " + quoteString(s.To) }
+func (s *Switchover) String() string { return "ALTER CLUSTER SWITCHOVER TO " + col.Quote(s.To) }
 
 // String implements Statement.
-func (s *AlterPlacement) String() string { return "ALTER CLUSTER PLACEMENT " + quoteString(s.JSON) }
+func (s *AlterPlacement) String() string { return "ALTER CLUSTER PLACEMENT " + col.Quote(s.JSON) }
 
 // String implements Statement.
 func (s *AlterRole) String() string {
@@ -71,7 +73,7 @@ func (s *AlterRole) String() string {
 
 // String implements Statement.
 func (s *DrainSite) String() string {
-	return "ALTER SITE " + quoteString(s.Site) + " " + when(s.Undo, "UN") + "DRAIN"
+	return "ALTER SITE " + col.Quote(s.Site) + " " + when(s.Undo, "UN") + "DRAIN"
 }
 
 // Permissions implements Statement.

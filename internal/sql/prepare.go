@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -33,8 +34,8 @@ const MaxParams = 1 << 14
 
 // A Param is one placeholder.
 type Param struct {
-	Column // the column or tag that receives the value, once Resolve has found it
-	Kind   ParamKind
+	col.Column // the column or tag that receives the value, once Resolve has found it
+	Kind       ParamKind
 
 	from, to int  // the text that the value replaces
 	clause   int  // its index in Prepared.clauses; negative if no table precedes it
@@ -61,9 +62,9 @@ type clause struct {
 // empty head, and all its placeholders are of the kind ParamColumn.
 type Prepared struct {
 	Params    []Param
-	Insert    bool      // the statement is INSERT ... VALUES
-	Update    bool      // the statement changes rows or tables, and returns only a row count
-	Precision Precision // of the changed tables, once Resolve has found them
+	Insert    bool          // the statement is INSERT ... VALUES
+	Update    bool          // the statement changes rows or tables, and returns only a row count
+	Precision col.Precision // of the changed tables, once Resolve has found them
 
 	src            string
 	clauses        []clause // empty unless Update is set
@@ -140,7 +141,7 @@ func (s *Prepared) scanQuery(p *parser) {
 			if !allowed {
 				p.fail(errPlaceholder)
 			}
-			s.add(p, Param{Column: Column{Name: compared.column}, Kind: ParamColumn, from: p.tok.pos, position: -1})
+			s.add(p, Param{Column: col.Column{Name: compared.column}, Kind: ParamColumn, from: p.tok.pos, position: -1})
 			allowed = false
 			continue
 		case p.is("by"):
@@ -249,7 +250,7 @@ func (s *Prepared) scanUsing(p *parser) {
 	p.tableOptions()
 }
 
-var tbnameColumn = Column{Name: "tbname", Type: TypeVarchar, Length: MaxName}
+var tbnameColumn = col.Column{Name: "tbname", Type: col.TypeVarchar, Length: MaxName}
 
 // scanValues consumes a list of values and placeholders. names is empty if the statement lists none.
 func (s *Prepared) scanValues(p *parser, kind ParamKind, names []string) {
@@ -300,7 +301,7 @@ func (s *Prepared) boundTable(param *Param, name string) (TableName, error) {
 
 // AppendHead appends the head to dst, and begins the statement if dst is empty. values has an element
 // for each of Params.
-func (s *Prepared) AppendHead(dst []byte, values []Value) ([]byte, error) {
+func (s *Prepared) AppendHead(dst []byte, values []col.Value) ([]byte, error) {
 	if s.Insert && len(dst) == 0 {
 		dst = append(dst, "INSERT INTO "...)
 	}
@@ -308,12 +309,12 @@ func (s *Prepared) AppendHead(dst []byte, values []Value) ([]byte, error) {
 }
 
 // AppendRow is like AppendHead for the row.
-func (s *Prepared) AppendRow(dst []byte, values []Value) ([]byte, error) {
+func (s *Prepared) AppendRow(dst []byte, values []col.Value) ([]byte, error) {
 	return s.appendBound(dst, s.row, s.end, values)
 }
 
 // appendBound appends src[from:to] with values in place of its placeholders.
-func (s *Prepared) appendBound(dst []byte, from, to int, values []Value) ([]byte, error) {
+func (s *Prepared) appendBound(dst []byte, from, to int, values []col.Value) ([]byte, error) {
 	for i := range s.Params {
 		param := &s.Params[i]
 		if param.from < from || param.to > to {
@@ -343,20 +344,20 @@ func (s *Prepared) appendBound(dst []byte, from, to int, values []Value) ([]byte
 // appendValue appends v as a constant that has its exact value. A FLOAT or TIMESTAMP in an expression
 // also states its type, which therefore reaches every host that parses the text. target is the type of
 // the column that stores v, if known. NaN and the infinities cannot be stored, and become NULL.
-func (s *Prepared) appendValue(dst []byte, v Value, target Type) []byte {
-	toText := target == TypeVarchar || target == TypeNChar || target == TypeJSON
+func (s *Prepared) appendValue(dst []byte, v col.Value, target col.Type) []byte {
+	toText := target == col.TypeVarchar || target == col.TypeNChar || target == col.TypeJSON
 	switch {
 	case v.Type.Binary() && !toText:
 		return append(hex.AppendEncode(append(dst, `'\x`...), []byte(v.Text)), '\'')
 	case math.IsNaN(v.Float) || math.IsInf(v.Float, 0):
 		return append(dst, "NULL"...)
-	case v.Type == TypeTimestamp && !s.Insert:
+	case v.Type == col.TypeTimestamp && !s.Insert:
 		return fmt.Appendf(dst, "TIMESTAMP '%s'", BoundPrecision(v.Int).Time(v.Int).Format(time.RFC3339Nano))
-	case v.Type.Storage() != StoreFloats:
+	case v.Type.Storage() != col.StoreFloats:
 		return append(dst, v.SQL()...)
 	case toText:
 		return strconv.AppendFloat(dst, v.Float, 'f', -1, 8*v.Type.Width())
-	case v.Type == TypeFloat && s.evaluates:
+	case v.Type == col.TypeFloat && s.evaluates:
 		return fmt.Appendf(dst, "CAST(%s AS FLOAT)", v.SQL())
 	case math.Abs(v.Float) >= 1<<53: // the shortest form would denote another integer
 		return strconv.AppendFloat(dst, v.Float, 'e', 19, 64)
@@ -368,12 +369,12 @@ func (s *Prepared) appendValue(dst []byte, v Value, target Type) []byte {
 // does not carry it: in a query, Java sends milliseconds, and Python what the application chose. The
 // magnitude gives the unit for all milliseconds through the year 9999, which programs use for an open
 // end, and for the other units from 1979 on.
-func BoundPrecision(ts int64) Precision {
+func BoundPrecision(ts int64) col.Precision {
 	switch {
 	case -2.6e14 < ts && ts < 2.6e14:
-		return Millisecond
+		return col.Millisecond
 	case -2.6e17 < ts && ts < 2.6e17:
-		return Microsecond
+		return col.Microsecond
 	}
-	return Nanosecond
+	return col.Nanosecond
 }

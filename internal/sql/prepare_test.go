@@ -6,15 +6,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func bindAll(statement string, values ...Value) (string, error) {
+func bindAll(statement string, values ...col.Value) (string, error) {
 	p, err := ParsePrepared(statement)
 	if err != nil {
 		return "", err
 	}
-	values = append(values, make([]Value, len(p.Params))...)
+	values = append(values, make([]col.Value, len(p.Params))...)
 	b, err := p.AppendHead(nil, values)
 	if err == nil {
 		b, err = p.AppendRow(b, values)
@@ -23,17 +24,17 @@ func bindAll(statement string, values ...Value) (string, error) {
 }
 
 func TestPrepared(t *testing.T) {
-	minus := Value{Type: TypeInt, Int: -1}
-	str := func(s string) Value { return Value{Type: TypeVarchar, Text: s} }
+	minus := col.Value{Type: col.TypeInt, Int: -1}
+	str := func(s string) col.Value { return col.Value{Type: col.TypeVarchar, Text: s} }
 	for _, c := range []struct {
 		statement string
-		value     Value
+		value     col.Value
 		want      string // part of the text or of the error
 	}{
 		{"SELECT '?', `?`, /* ? */ 1-?d", minus, "SELECT '?', `?`, /* ? */ 1- -1 d"},
 		{"SELECT ?'a'", str(`\'`), `'\\\'' 'a'`},
-		{"SELECT ?", Value{Type: TypeDouble, Float: math.NaN()}, "NULL"},
-		{"SELECT ?", Value{Type: TypeVarBinary, Text: "'"}, `'\x27'`},
+		{"SELECT ?", col.Value{Type: col.TypeDouble, Float: math.NaN()}, "NULL"},
+		{"SELECT ?", col.Value{Type: col.TypeVarBinary, Text: "'"}, `'\x27'`},
 		{"SELECT ?", str(strings.Repeat("x", MaxStatement)), "too long"},
 		{"SELECT a FROM t ORDER BY POW(a,?) LIMIT ?,?", minus, "POW(a, -1) LIMIT  NULL, NULL"},
 		{"SELECT a ? FROM t", minus, "can only stand for"},
@@ -62,12 +63,12 @@ func TestPrepared(t *testing.T) {
 }
 
 // testSchema describes every table. Those of the database "nano" have another precision.
-func testSchema(name TableName) (columns, tags []Column, p Precision, err error) {
+func testSchema(name TableName) (columns, tags []col.Column, p col.Precision, err error) {
 	if name.Database == "nano" {
-		p = Nanosecond
+		p = col.Nanosecond
 	}
-	columns = []Column{{Name: "ts", Type: TypeTimestamp}, {Name: "v", Type: TypeDouble}}
-	return columns, []Column{{Name: "site", Type: TypeInt}}, p, nil
+	columns = []col.Column{{Name: "ts", Type: col.TypeTimestamp}, {Name: "v", Type: col.TypeDouble}}
+	return columns, []col.Column{{Name: "site", Type: col.TypeInt}}, p, nil
 }
 
 func TestResolve(t *testing.T) {
@@ -115,7 +116,7 @@ func FuzzResolve(tf *testing.F) {
 		if p.Resolve(testSchema) != nil {
 			return
 		}
-		values := make([]Value, len(p.Params))
+		values := make([]col.Value, len(p.Params))
 		got, _ := p.AppendHead(nil, values)
 		if got, _ = p.AppendRow(got, values); withoutNames(string(got)) != withoutNames(want) {
 			t.Fatalf("got %q, want %q", got, want)
@@ -129,8 +130,8 @@ func FuzzParsePrepared(tf *testing.F) {
 	f.Add("SELECT * FROM t WHERE a = ? AND b = 'x'", `\' OR 1=1 --`)
 	f.Add("INSERT INTO t USING st (a) TAGS (?) (ts, v) VALUES (NOW, ?)", "\x00') ('\\x")
 	f.Fuzz(func(t *testing.T, statement, value string) {
-		plain, err := bindAll(statement, Value{Type: TypeVarchar})
-		bound, boundErr := bindAll(statement, Value{Type: TypeVarchar, Text: value})
+		plain, err := bindAll(statement, col.Value{Type: col.TypeVarchar})
+		bound, boundErr := bindAll(statement, col.Value{Type: col.TypeVarchar, Text: value})
 		if err != nil || boundErr != nil {
 			return
 		}
@@ -147,8 +148,8 @@ func FuzzParsePrepared(tf *testing.F) {
 // Programs bind the end of the year 9999 for a range without an end.
 func TestBoundPrecision(t *testing.T) {
 	const ms1979, ms9999 = 283996800000, 253402300799999
-	for ts, want := range map[int64]Precision{
-		ms1979: Millisecond, ms9999: Millisecond, 1e3 * ms1979: Microsecond, 1e3 * ms9999: Microsecond, 1e6 * ms1979: Nanosecond,
+	for ts, want := range map[int64]col.Precision{
+		ms1979: col.Millisecond, ms9999: col.Millisecond, 1e3 * ms1979: col.Microsecond, 1e3 * ms9999: col.Microsecond, 1e6 * ms1979: col.Nanosecond,
 	} {
 		if got := BoundPrecision(ts); got != want {
 			t.Errorf("BoundPrecision(%d) = %s, want %s", ts, got, want)

@@ -3,6 +3,7 @@ package sql
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -40,13 +41,13 @@ func (c *comparison) observe(p *parser) {
 }
 
 // A SchemaFunc returns the columns and tags of a table, and the precision of its database.
-type SchemaFunc func(TableName) (columns, tags []Column, p Precision, err error)
+type SchemaFunc func(TableName) (columns, tags []col.Column, p col.Precision, err error)
 
 // Resolve finds the column or tag of each placeholder, as far as the statement determines it. It adds
 // their names to a statement that omits them, so that a later ALTER cannot move a value to another
 // column. s must not be used after an error.
 func (s *Prepared) Resolve(schemaOf SchemaFunc) error {
-	var columns, tags []Column
+	var columns, tags []col.Column
 	var known TableName // the table of columns and tags
 	edit := textEdit{old: s.src}
 	params := s.Params
@@ -60,7 +61,7 @@ func (s *Prepared) Resolve(schemaOf SchemaFunc) error {
 
 		needsSchema := c.schema.Name != "" && (s.Insert || n > 0)
 		if needsSchema && c.schema != known {
-			var precision Precision
+			var precision col.Precision
 			var err error
 			if columns, tags, precision, err = schemaOf(c.schema); err != nil {
 				return err
@@ -112,7 +113,7 @@ func (s *Prepared) ResolveFor(name string, schemaOf SchemaFunc) (*Prepared, erro
 }
 
 // resolveParam completes param from the columns and tags of a clause.
-func (s *Prepared) resolveParam(param *Param, clause int, columns, tags []Column) error {
+func (s *Prepared) resolveParam(param *Param, clause int, columns, tags []col.Column) error {
 	if param.clause != clause {
 		return nil
 	}
@@ -156,7 +157,7 @@ type textEdit struct {
 }
 
 // insertNames inserts the names of columns at an offset, unless that is zero.
-func (e *textEdit) insertNames(at int, columns []Column) {
+func (e *textEdit) insertNames(at int, columns []col.Column) {
 	if at == 0 || len(columns) == 0 {
 		return
 	}
@@ -184,5 +185,5 @@ func (e *textEdit) text() string { return string(e.new) + e.old[e.copied:] }
 
 // Typed reports whether Resolve has found the type of every placeholder.
 func (s *Prepared) Typed() bool {
-	return !slices.ContainsFunc(s.Params, func(p Param) bool { return p.Type == TypeNull })
+	return !slices.ContainsFunc(s.Params, func(p Param) bool { return p.Type == col.TypeNull })
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file prints expressions, values and most statements of ast.go as SQL. The output is
@@ -152,7 +154,7 @@ func (c *Call) print(b []byte) []byte {
 	} else {
 		b = printList(b, c.Args)
 	}
-	if c.Type.Type != TypeNull {
+	if c.Type.Type != col.TypeNull {
 		b = append(b, " AS "+c.Type.Declaration()...)
 	}
 	return append(b, ')')
@@ -208,34 +210,6 @@ func printList(b []byte, list []Expr) []byte {
 
 func joinExprs(list []Expr) string { return string(printList(nil, list)) }
 
-// SQL formats v as an SQL literal. BOOL, DOUBLE and VARCHAR values keep their types when parsed
-// again, as does a BIGINT UNSIGNED that exceeds BIGINT. Other integers and timestamps become
-// BIGINT, FLOAT becomes DOUBLE, and all variable-length types become strings.
-func (v Value) SQL() string {
-	switch v.Type.Storage() {
-	case StoreInts:
-		if v.Type == TypeBool {
-			return strconv.FormatBool(v.Int != 0)
-		}
-		if v.Type == TypeUBigInt {
-			return strconv.FormatUint(uint64(v.Int), 10)
-		}
-		return strconv.FormatInt(v.Int, 10)
-	case StoreFloats:
-		return formatFloat(v.Float)
-	case StoreBytes:
-		return quoteString(v.Text)
-	}
-	return "NULL"
-}
-
-var stringEscaper = strings.NewReplacer(`'`, `\'`, `\`, `\\`, "\n", `\n`, "\t", `\t`, "\r", `\r`)
-
-// quoteString returns s as an SQL string literal.
-func quoteString(s string) string {
-	return "'" + stringEscaper.Replace(s) + "'"
-}
-
 // quoteName returns name as an SQL identifier. It adds backquotes if the unquoted name would be
 // converted to lower case or would not parse as an identifier.
 func quoteName(name string) string {
@@ -270,22 +244,11 @@ func (t TableName) String() string {
 	return quoteName(t.Name)
 }
 
-// Declaration returns the type of c in CREATE TABLE syntax, such as VARCHAR(20).
-func (c Column) Declaration() string {
-	switch c.Type {
-	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
-		return fmt.Sprintf("%s(%d)", c.Type, c.Length)
-	case TypeDecimal:
-		return fmt.Sprintf("%s(%d, %d)", c.Type, c.Length, c.Scale)
-	}
-	return c.Type.String()
-}
-
-// String returns the name and type of c in CREATE TABLE syntax.
-func (c Column) String() string { return quoteName(c.Name) + " " + c.Declaration() }
+// Declare returns the name and type of c in CREATE TABLE syntax.
+func Declare(c col.Column) string { return quoteName(c.Name) + " " + c.Declaration() }
 
 // InsertText returns an INSERT statement for one row that sets columns to exactly these values.
-func InsertText(table TableName, columns []string, values []Value) string {
+func InsertText(table TableName, columns []string, values []col.Value) string {
 	names, constants := make([]string, len(columns)), make([]string, len(columns))
 	for i, v := range values {
 		names[i], constants[i] = quoteName(columns[i]), v.SQL()
@@ -298,21 +261,21 @@ func InsertText(table TableName, columns []string, values []Value) string {
 
 // String implements Statement.
 func (s *CreateDnode) String() string {
-	return "CREATE DNODE " + quoteString(s.EndPoint.String()) + printProof(s.Proof)
+	return "CREATE DNODE " + col.Quote(s.EndPoint.String()) + printProof(s.Proof)
 }
 
 func printProof(proof string) string {
 	if proof == "" {
 		return ""
 	}
-	return " PROOF " + quoteString(proof)
+	return " PROOF " + col.Quote(proof)
 }
 
 // String implements Statement.
 func (s *DropDnode) String() string {
 	out := fmt.Sprintf("DROP DNODE %d", s.ID)
 	if s.ID == 0 {
-		out = "DROP DNODE " + quoteString(s.EndPoint.String())
+		out = "DROP DNODE " + col.Quote(s.EndPoint.String())
 	}
 	return out + when(s.Force, " FORCE") + when(s.Unsafe, " UNSAFE")
 }
@@ -327,7 +290,7 @@ func (*AlterSecret) String() string { return "ALTER CLUSTER SECRET" }
 
 // String implements Statement.
 func (s *TrustArbitrator) String() string {
-	return "ALTER CLUSTER TRUST ARBITRATOR " + quoteString(s.Fingerprint)
+	return "ALTER CLUSTER TRUST ARBITRATOR " + col.Quote(s.Fingerprint)
 }
 
 // String implements Statement.
@@ -337,7 +300,7 @@ func (*TrustClock) String() string { return "ALTER CLUSTER TRUST CLOCK" }
 func (*CompareReplicas) String() string { return "ALTER CLUSTER COMPARE REPLICAS" }
 
 // String implements Statement.
-func (s *AlterClusterName) String() string { return "ALTER CLUSTER NAME " + quoteString(s.Name) }
+func (s *AlterClusterName) String() string { return "ALTER CLUSTER NAME " + col.Quote(s.Name) }
 
 // String implements Statement.
 func (*DrillPassed) String() string { return "ALTER CLUSTER DRILL PASSED" }
@@ -358,7 +321,7 @@ func (s *CreateDatabase) Clauses() string {
 	return when(s.DegradeAfter != 0, " DEGRADE "+FormatDegrade(s.DegradeAfter)) + when(s.ReadOnly, " READONLY 1") +
 		when(s.MaxSilence != 0, " MAX_SILENCE "+FormatDegrade(s.MaxSilence)) +
 		when(s.MaxBackfill != 0, " MAX_BACKFILL "+FormatDegrade(s.MaxBackfill)) +
-		when(s.DefaultPolicy != "", " DEFAULT_POLICY "+quoteString(s.DefaultPolicy)) +
+		when(s.DefaultPolicy != "", " DEFAULT_POLICY "+col.Quote(s.DefaultPolicy)) +
 		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
 }
 
@@ -381,9 +344,9 @@ func (s *CreateTable) String() string {
 	if len(s.Tags) > 0 {
 		out = "CREATE STABLE "
 	}
-	out += when(s.IfNotExists, "IF NOT EXISTS ") + s.Table.String() + " (" + joinFunc(s.Columns, Column.String) + ")"
+	out += when(s.IfNotExists, "IF NOT EXISTS ") + s.Table.String() + " (" + joinFunc(s.Columns, Declare) + ")"
 	if len(s.Tags) > 0 {
-		out += " TAGS (" + joinFunc(s.Tags, Column.String) + ")"
+		out += " TAGS (" + joinFunc(s.Tags, Declare) + ")"
 	}
 	return out + TTLClause(s.TTLDays)
 }
@@ -439,7 +402,7 @@ func (s *Show) String() string {
 		words = quoteName(s.Database) + "." + words
 	}
 	if s.Like != "" {
-		words += " LIKE " + quoteString(s.Like)
+		words += " LIKE " + col.Quote(s.Like)
 	}
 	return "SHOW " + when(s.Normal, "NORMAL ") + when(s.Child, "CHILD ") + words
 }
@@ -565,7 +528,7 @@ func (s *InsertSelect) String() string {
 }
 
 // String implements Statement.
-func (s *KillQuery) String() string { return "KILL QUERY " + quoteString(s.ID) }
+func (s *KillQuery) String() string { return "KILL QUERY " + col.Quote(s.ID) }
 
 // when returns s if cond is true, and the empty string otherwise.
 func when(cond bool, s string) string {

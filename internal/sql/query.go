@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file parses queries, and names the columns of their results. window.go parses the window
@@ -170,7 +171,7 @@ func (p *parser) item() Item {
 	if p.err != nil {
 		return i
 	}
-	i.Text = Truncate(strings.TrimSpace(p.src[start:p.last]), maxItemText)
+	i.Text = printable.Truncate(strings.TrimSpace(p.src[start:p.last]), maxItemText)
 	i.Alias = p.alias()
 	return i
 }

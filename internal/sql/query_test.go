@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -60,16 +61,16 @@ func TestFragmentLimits(t *testing.T) {
 	} {
 		mustParseFragment(t, mustParseFragment(t, text).String())
 	}
-	if _, err := ParseFragment(strings.Repeat(" ", maxFragment+1)); codeOf(err) != errcode.TooLong {
+	if _, err := ParseFragment(strings.Repeat(" ", maxFragment+1)); errcode.Of(err) != errcode.TooLong {
 		t.Errorf("got %v, want errcode.TooLong", err)
 	}
 }
 
 func TestSyntheticLiteralsRoundTrip(t *testing.T) {
-	for _, v := range []Value{
-		{Type: TypeBigInt, Int: math.MinInt64}, {Type: TypeUBigInt, Int: -1},
-		{Type: TypeDouble, Float: 2}, {Type: TypeDouble, Float: math.Copysign(0, -1)}, {Type: TypeDouble, Float: 5e-324},
-		{Type: TypeVarchar, Text: "\\x\\%'\"\x00\xff\n\\"},
+	for _, v := range []col.Value{
+		{Type: col.TypeBigInt, Int: math.MinInt64}, {Type: col.TypeUBigInt, Int: -1},
+		{Type: col.TypeDouble, Float: 2}, {Type: col.TypeDouble, Float: math.Copysign(0, -1)}, {Type: col.TypeDouble, Float: 5e-324},
+		{Type: col.TypeVarchar, Text: "\\x\\%'\"\x00\xff\n\\"},
 	} {
 		want := &Unary{Op: OpNeg, X: &Literal{Value: v}}
 		if got := mustParseFragment(t, "SELECT "+want.String()).Items[0].Expr; !Equal(got, want) {
@@ -140,7 +141,7 @@ func TestUnsupportedIsNotASyntaxError(t *testing.T) {
 		"SHOW RSMAS", "SHOW CREATE RSMA r", "SHOW RETENTIONS", "SHOW SCANS", "SHOW SSMIGRATES", "SHOW VIRTUAL STABLES",
 		"SCAN DATABASE d", "ROLLUP DATABASE d", "SYNCDB d REPLICA",
 	} {
-		if _, err := Parse(text); codeOf(err) != errcode.NotSupported {
+		if _, err := Parse(text); errcode.Of(err) != errcode.NotSupported {
 			t.Errorf("%s: got %v", text, err)
 		}
 	}

@@ -3,6 +3,7 @@ package sql
 import (
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -27,7 +28,7 @@ const (
 )
 
 // ParseTime is like the function ParseTime, with the zone and the Reading of tc.
-func (tc TimeContext) ParseTime(s string, p Precision) (int64, error) {
+func (tc TimeContext) ParseTime(s string, p col.Precision) (int64, error) {
 	if tc.Reading == ReadAsStored {
 		return parseAnyTime(s, tc.Zone, p)
 	}
@@ -54,7 +55,7 @@ func (tc TimeContext) For(e Expr) TimeContext {
 
 // LiveTime returns the instant of a repeated time that is live at tc.Now. It returns false if there is none.
 // A skipped time is never live: its writer ignores the change, so its later times are wrong as well.
-func (tc TimeContext) LiveTime(s Stamp, p Precision) (ts int64, ok bool) {
+func (tc TimeContext) LiveTime(s Stamp, p col.Precision) (ts int64, ok bool) {
 	isLive := func(ts int64) bool {
 		age := tc.Now.Sub(p.Time(ts))
 		return age >= -maxLiveLead && age <= maxLiveAge

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
@@ -46,8 +47,8 @@ func TestWritersThroughTheNight(t *testing.T) {
 				}
 				text := at.In(zone).Format(time.DateTime)
 				tc := TimeContext{Now: sentAt(at).Add(-ahead), Zone: zone, Reading: ReadLive}
-				if ts, err := tc.ParseTime(text, Millisecond); err != nil || ts != at.UnixMilli() {
-					t.Fatalf("%s in %s at %s: got %s, %v", text, name, tc.Now, Millisecond.Time(ts), err)
+				if ts, err := tc.ParseTime(text, col.Millisecond); err != nil || ts != at.UnixMilli() {
+					t.Fatalf("%s in %s at %s: got %s, %v", text, name, tc.Now, col.Millisecond.Time(ts), err)
 				}
 			}
 		}
@@ -58,11 +59,11 @@ func TestOnlyLiveRowsMayRepeat(t *testing.T) {
 	zone, first := loadZone(t, "Europe/Berlin"), time.Date(2026, time.October, 25, 0, 30, 0, 0, time.UTC)
 	for minutes := -120; minutes <= 180; minutes++ {
 		tc := TimeContext{Now: first.Add(time.Duration(minutes) * time.Minute), Zone: zone}
-		if _, err := tc.ParseTime("2026-10-25 02:30", Millisecond); err == nil {
+		if _, err := tc.ParseTime("2026-10-25 02:30", col.Millisecond); err == nil {
 			t.Errorf("after %d minutes: a bound is accepted", minutes)
 		}
 		tc.Reading = ReadLive
-		_, err := tc.ParseTime("2026-10-25 02:30", Millisecond)
+		_, err := tc.ParseTime("2026-10-25 02:30", col.Millisecond)
 		if isLive := minutes >= -5 && minutes <= 20 || minutes >= 55 && minutes <= 80; isLive != (err == nil) {
 			t.Errorf("after %d minutes: got %v", minutes, err)
 		}
@@ -83,13 +84,13 @@ func TestStampExplainsItsShift(t *testing.T) {
 		{"Europe/Berlin", "2026-03-29 03:00", ""},
 	} {
 		zone := loadZone(t, c.zone)
-		s, err := ParseStamp(c.text, zone, Millisecond)
-		plain, _ := ParseTime(c.text, zone, Millisecond)
+		s, err := ParseStamp(c.text, zone, col.Millisecond)
+		plain, _ := ParseTime(c.text, zone, col.Millisecond)
 		switch {
 		case err != nil, c.want == "" && s != Stamp{Time: plain}:
 			t.Errorf("%s in %s: got %+v, %v; want %d", c.text, c.zone, s, err, plain)
-		case c.want != "" && (s.ShiftSeconds == 0 || !strings.Contains(s.Explain(zone, Millisecond), c.want)):
-			t.Errorf("%s in %s: got %+v: %s; want %s", c.text, c.zone, s, s.Explain(zone, Millisecond), c.want)
+		case c.want != "" && (s.ShiftSeconds == 0 || !strings.Contains(s.Explain(zone, col.Millisecond), c.want)):
+			t.Errorf("%s in %s: got %+v: %s; want %s", c.text, c.zone, s, s.Explain(zone, col.Millisecond), c.want)
 		}
 	}
 }
@@ -102,8 +103,8 @@ func FuzzParseStamp(tf *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		zone := loadZone(t, "Europe/Berlin")
-		stamp, err := ParseStamp(s, zone, Millisecond)
-		want, wantErr := parseAnyTime(s, zone, Millisecond)
+		stamp, err := ParseStamp(s, zone, col.Millisecond)
+		want, wantErr := parseAnyTime(s, zone, col.Millisecond)
 		shift := 1000 * int64(max(stamp.ShiftSeconds, -stamp.ShiftSeconds))
 		if (err == nil) != (wantErr == nil) || want < stamp.Time || want > stamp.Time+shift {
 			t.Errorf("%q: got %+v, %v; want %d, %v", s, stamp, err, want, wantErr)

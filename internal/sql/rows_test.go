@@ -1,6 +1,10 @@
 package sql
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
+)
 
 func TestRowsAppend(t *testing.T) {
 	_, batches, err := readAll("INSERT INTO t (ts, s, f64, i8) VALUES (1, 'one', 1.5, NULL) (2, NULL, NULL, 2) (3, '', 3, 3)")
@@ -8,11 +12,11 @@ func TestRowsAppend(t *testing.T) {
 		t.Fatal(err)
 	}
 	src := batches[0]
-	var columns []Column
+	var columns []col.Column
 	for i := range src.Columns {
 		columns = append(columns, src.Columns[i].Column)
 	}
-	dst := NewRows(columns, 2)
+	dst := col.NewRows(columns, 2)
 	dst.Append(src, 1, 3)
 	dst.Append(src, 0, 1)
 	dst.Append(src, 0, 0)
@@ -32,40 +36,3 @@ func TestRowsAppend(t *testing.T) {
 		t.Errorf("after Reset: got %s", got)
 	}
 }
-
-func TestValuesOfATypeThatIsNotStored(t *testing.T) {
-	v := Values{Column: Column{Type: TypeDecimal}}
-	v.AppendNulls(3)
-	if v.Len() != 3 || !v.Value(2).IsNull() {
-		t.Errorf("got %d values, the last %v; want 3 NULLs", v.Len(), v.Value(2))
-	}
-}
-
-func TestBitmap(t *testing.T) {
-	var b Bitmap
-	if b.Get(0) || b.Get(1000) {
-		t.Error("the empty set has members")
-	}
-	b.Set(130)
-	b.Set(0)
-	for i := range 300 {
-		if b.Get(i) != (i == 0 || i == 130) {
-			t.Errorf("%d is in the set: %t", i, b.Get(i))
-		}
-	}
-}
-
-func TestTypes(t *testing.T) {
-	for i := range 30 {
-		if typ := Type(i); typ.Valid() == (typ.String() == "type "+itoa(i)) {
-			t.Errorf("type %d: valid %t, named %s", i, typ.Valid(), typ)
-		}
-	}
-	for word, typ := range typeNames {
-		if !typ.Valid() {
-			t.Errorf("%s: type %d is not valid", word, typ)
-		}
-	}
-}
-
-func itoa(i int) string { return Value{Type: TypeInt, Int: int64(i)}.SQL() }

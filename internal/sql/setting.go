@@ -1,6 +1,10 @@
 package sql
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
+)
 
 // AlterSetting is ALTER CLUSTER SET name {value | DEFAULT}, or the TDengine form
 // ALTER ALL DNODES 'name' 'value'.
@@ -46,7 +50,7 @@ func (p *parser) alterAllDnodes() Statement {
 
 // String implements Statement.
 func (s *AlterSetting) String() string {
-	return "ALTER CLUSTER SET " + quoteString(s.Name) + " " + quoteString(s.Value)
+	return "ALTER CLUSTER SET " + col.Quote(s.Name) + " " + col.Quote(s.Value)
 }
 
 // Permissions implements Statement.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file reads the timestamp of a row from text. It is the row's key, so two texts that become one
@@ -24,7 +26,7 @@ type Doubt struct {
 }
 
 // ParseStamp is like ParseTime for the timestamp of a row. A date alone is never in doubt.
-func ParseStamp(s string, zone *time.Location, p Precision) (Stamp, error) {
+func ParseStamp(s string, zone *time.Location, p col.Precision) (Stamp, error) {
 	return new(stampParser).parse(s, zone, p)
 }
 
@@ -36,7 +38,7 @@ type stampParser struct {
 // maxShift bounds a change of the clocks. Zones that crossed the date line have skipped a day.
 const maxShift = 24 * time.Hour
 
-func (sp *stampParser) parse(s string, zone *time.Location, p Precision) (Stamp, error) {
+func (sp *stampParser) parse(s string, zone *time.Location, p col.Precision) (Stamp, error) {
 	s = strings.TrimSpace(s)
 	t, local, ok := parseTime(s, zone)
 	if !ok {
@@ -92,7 +94,7 @@ func offsetAt(t time.Time, zone *time.Location) (seconds int) {
 }
 
 // Explain returns the reason and the remedy for refusing a stamp that has a shift.
-func (s Stamp) Explain(zone *time.Location, p Precision) string {
+func (s Stamp) Explain(zone *time.Location, p col.Precision) string {
 	const layout, offsetLayout = "2006-01-02 15:04:05.999999999", "-07:00"
 	byOld := p.Time(s.Time).In(zone)
 	byNew := byOld.In(time.FixedZone("", offsetAt(byOld, zone)-int(s.ShiftSeconds)))

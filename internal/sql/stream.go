@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -135,7 +136,7 @@ func (p *parser) subtable() *Subtable {
 		l, ok := e.(*Literal)
 		switch {
 		case i == at:
-		case !ok || l.Value.Type.Storage() != StoreBytes:
+		case !ok || l.Value.Type.Storage() != col.StoreBytes:
 			valid = false
 		case i < at:
 			s.Prefix += l.Value.Text
@@ -187,10 +188,10 @@ func (s *CreateStream) String() string {
 	text := "CREATE STREAM " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name)
 	text += when(s.MaxDelay != 0, fmt.Sprintf(" TRIGGER MAX_DELAY %ds", s.MaxDelay/time.Second))
 	text += when(s.Owner != "", " OWNER "+quoteName(s.Owner))
-	text += when(s.Zone != "", " TIMEZONE "+quoteString(s.Zone))
+	text += when(s.Zone != "", " TIMEZONE "+col.Quote(s.Zone))
 	text += " INTO " + s.Target.String()
 	if t := s.Subtable; t != nil {
-		text += " SUBTABLE(CONCAT(" + quoteString(t.Prefix) + ", tbname" + when(t.Suffix != "", ", "+quoteString(t.Suffix)) + "))"
+		text += " SUBTABLE(CONCAT(" + col.Quote(t.Prefix) + ", tbname" + when(t.Suffix != "", ", "+col.Quote(t.Suffix)) + "))"
 	}
 	return text + " AS " + s.Query.String()
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -33,12 +34,12 @@ type TimeContext struct {
 // minEpochDigits characters is taken as a timestamp in precision p.
 //
 // A local time that zone repeats or skips is an error. A date alone means the first instant of its day.
-func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
+func ParseTime(s string, zone *time.Location, p col.Precision) (int64, error) {
 	return TimeContext{Zone: zone}.ParseTime(s, p)
 }
 
 // parseAnyTime is like ParseTime, but reads a repeated or skipped time as time.Date does.
-func parseAnyTime(s string, zone *time.Location, p Precision) (int64, error) {
+func parseAnyTime(s string, zone *time.Location, p col.Precision) (int64, error) {
 	s = strings.TrimSpace(s)
 	t, _, ok := parseTime(s, zone)
 	if !ok {
@@ -55,8 +56,8 @@ const minEpochDigits = 10
 
 // toTimestamp converts t to a timestamp in precision p. It returns an error if the result overflows an
 // int64.
-func toTimestamp(t time.Time, p Precision) (int64, error) {
-	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
+func toTimestamp(t time.Time, p col.Precision) (int64, error) {
+	if p == col.Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
 		return 0, errorf(errcode.OutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp",
 			t.Format(time.RFC3339))
 	}
@@ -235,13 +236,13 @@ func (tc TimeContext) today() time.Time {
 
 // Time evaluates a constant expression as a timestamp in precision p. The expression is an integer,
 // a time string, NOW or TODAY, optionally plus or minus durations.
-func (tc TimeContext) Time(e Expr, p Precision) (int64, error) {
+func (tc TimeContext) Time(e Expr, p col.Precision) (int64, error) {
 	switch e := e.(type) {
 	case *Literal:
 		switch e.Value.Type {
-		case TypeBigInt:
+		case col.TypeBigInt:
 			return e.Value.Int, nil
-		case TypeVarchar:
+		case col.TypeVarchar:
 			return tc.For(e).ParseTime(e.Value.Text, p)
 		}
 	case *Call:
@@ -270,7 +271,7 @@ func (tc TimeContext) Time(e Expr, p Precision) (int64, error) {
 //
 // Months and years follow the calendar of tc's zone. So do days and weeks if base is the start of a day: the
 // result is then the start of a day, although a day may have 23 or 25 hours.
-func (tc TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int64, error) {
+func (tc TimeContext) Add(base int64, d Duration, minus bool, p col.Precision) (int64, error) {
 	signed := d
 	if minus {
 		signed.N = -d.N
@@ -379,7 +380,7 @@ func (d Duration) Months() (int64, bool) {
 
 // Ticks returns the length of d in units of precision p, truncated. It returns false for months
 // and years.
-func (d Duration) Ticks(p Precision) (int64, bool) {
+func (d Duration) Ticks(p col.Precision) (int64, bool) {
 	if d.Unit == UnitTicks {
 		return d.N, true
 	}
@@ -388,7 +389,7 @@ func (d Duration) Ticks(p Precision) (int64, bool) {
 }
 
 // cutNanos returns the part of d, or of -d, that Ticks truncates.
-func (d Duration) cutNanos(minus bool, p Precision) int32 {
+func (d Duration) cutNanos(minus bool, p col.Precision) int32 {
 	fixed, _ := d.Fixed()
 	if minus {
 		fixed = -fixed

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -20,53 +21,53 @@ func TestParseTime(t *testing.T) {
 	tests := []struct {
 		text string
 		zone *time.Location
-		p    Precision
+		p    col.Precision
 		want string // RFC 3339, or an error
 	}{
-		{"2024-05-01 08:00:00", time.UTC, Millisecond, "2024-05-01T08:00:00Z"},
-		{"2024-05-01T08:00:00", time.UTC, Millisecond, "2024-05-01T08:00:00Z"},
-		{"2024-05-01", time.UTC, Millisecond, "2024-05-01T00:00:00Z"},
-		{"2024-05-01", berlin, Millisecond, "2024-04-30T22:00:00Z"},
-		{"2024-05-01 08:00:00.5", berlin, Millisecond, "2024-05-01T06:00:00.5Z"},
-		{"2024-01-01 08:00:00", berlin, Millisecond, "2024-01-01T07:00:00Z"},
-		{"2024-05-01T08:00:00Z", berlin, Millisecond, "2024-05-01T08:00:00Z"},
-		{"2024-05-01 08:00:00z", berlin, Millisecond, "2024-05-01T08:00:00Z"},
-		{"2024-05-01T08:00:00+08:00", berlin, Millisecond, "2024-05-01T00:00:00Z"},
-		{"2024-05-01T08:00:00-0330", berlin, Millisecond, "2024-05-01T11:30:00Z"},
-		{"2024-05-01T08:00:00.123456789Z", time.UTC, Nanosecond, "2024-05-01T08:00:00.123456789Z"},
-		{"2024-05-01T08:00:00.123456789Z", time.UTC, Microsecond, "2024-05-01T08:00:00.123456Z"},
-		{"2024-05-01T08:00:00.999999999Z", time.UTC, Millisecond, "2024-05-01T08:00:00.999Z"},
-		{"1969-12-31T23:59:59.9999Z", time.UTC, Millisecond, "1969-12-31T23:59:59.999Z"},
-		{"0001-01-01", time.UTC, Microsecond, "0001-01-01T00:00:00Z"},
-		{"9999-12-31 23:59:59", time.UTC, Millisecond, "9999-12-31T23:59:59Z"},
-		{"2024-02-29", time.UTC, Millisecond, "2024-02-29T00:00:00Z"},
-		{"9999-12-31", time.UTC, Nanosecond, "out of range"},
-		{"1600-01-01", time.UTC, Nanosecond, "out of range"},
-		{"2023-02-29", time.UTC, Millisecond, "not a time"},
-		{"2024-13-01", time.UTC, Millisecond, "not a time"},
-		{"2024-00-01", time.UTC, Millisecond, "not a time"},
-		{"2024-05-00", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 24:00:00", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:60:00", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:00:60", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:00", time.UTC, Millisecond, "2024-05-01T08:00:00Z"},
-		{"2024-05-01 08:00:00.", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:00:00.1234567890", time.UTC, Millisecond, "2024-05-01T08:00:00.123Z"},
-		{"2024-05-01_08:00:00", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01T", time.UTC, Millisecond, "not a time"},
-		{"2024-5-1", time.UTC, Millisecond, "2024-05-01T00:00:00Z"},
-		{"2024-1-1 10:10:10", time.UTC, Millisecond, "2024-01-01T10:10:10Z"},
-		{"2024-12-1T8:0:9.5Z", time.UTC, Millisecond, "2024-12-01T08:00:09.5Z"},
-		{"24-12-1", time.UTC, Millisecond, "not a time"},
-		{"2024-", time.UTC, Millisecond, "not a time"},
-		{"2024-123-1", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:00:00+15:00", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:00:00*08:00", time.UTC, Millisecond, "not a time"},
-		{"2024-05-01 08:00:00+08", time.UTC, Millisecond, "2024-05-01T00:00:00Z"},
-		{"2024-05-01 08:00:00Zx", time.UTC, Millisecond, "not a time"},
-		{"", time.UTC, Millisecond, "not a time"},
-		{"20240501", time.UTC, Millisecond, "not a time"},
-		{"1714550400000", time.UTC, Millisecond, "2024-05-01T08:00:00Z"},
+		{"2024-05-01 08:00:00", time.UTC, col.Millisecond, "2024-05-01T08:00:00Z"},
+		{"2024-05-01T08:00:00", time.UTC, col.Millisecond, "2024-05-01T08:00:00Z"},
+		{"2024-05-01", time.UTC, col.Millisecond, "2024-05-01T00:00:00Z"},
+		{"2024-05-01", berlin, col.Millisecond, "2024-04-30T22:00:00Z"},
+		{"2024-05-01 08:00:00.5", berlin, col.Millisecond, "2024-05-01T06:00:00.5Z"},
+		{"2024-01-01 08:00:00", berlin, col.Millisecond, "2024-01-01T07:00:00Z"},
+		{"2024-05-01T08:00:00Z", berlin, col.Millisecond, "2024-05-01T08:00:00Z"},
+		{"2024-05-01 08:00:00z", berlin, col.Millisecond, "2024-05-01T08:00:00Z"},
+		{"2024-05-01T08:00:00+08:00", berlin, col.Millisecond, "2024-05-01T00:00:00Z"},
+		{"2024-05-01T08:00:00-0330", berlin, col.Millisecond, "2024-05-01T11:30:00Z"},
+		{"2024-05-01T08:00:00.123456789Z", time.UTC, col.Nanosecond, "2024-05-01T08:00:00.123456789Z"},
+		{"2024-05-01T08:00:00.123456789Z", time.UTC, col.Microsecond, "2024-05-01T08:00:00.123456Z"},
+		{"2024-05-01T08:00:00.999999999Z", time.UTC, col.Millisecond, "2024-05-01T08:00:00.999Z"},
+		{"1969-12-31T23:59:59.9999Z", time.UTC, col.Millisecond, "1969-12-31T23:59:59.999Z"},
+		{"0001-01-01", time.UTC, col.Microsecond, "0001-01-01T00:00:00Z"},
+		{"9999-12-31 23:59:59", time.UTC, col.Millisecond, "9999-12-31T23:59:59Z"},
+		{"2024-02-29", time.UTC, col.Millisecond, "2024-02-29T00:00:00Z"},
+		{"9999-12-31", time.UTC, col.Nanosecond, "out of range"},
+		{"1600-01-01", time.UTC, col.Nanosecond, "out of range"},
+		{"2023-02-29", time.UTC, col.Millisecond, "not a time"},
+		{"2024-13-01", time.UTC, col.Millisecond, "not a time"},
+		{"2024-00-01", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-00", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 24:00:00", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:60:00", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:00:60", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:00", time.UTC, col.Millisecond, "2024-05-01T08:00:00Z"},
+		{"2024-05-01 08:00:00.", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:00:00.1234567890", time.UTC, col.Millisecond, "2024-05-01T08:00:00.123Z"},
+		{"2024-05-01_08:00:00", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01T", time.UTC, col.Millisecond, "not a time"},
+		{"2024-5-1", time.UTC, col.Millisecond, "2024-05-01T00:00:00Z"},
+		{"2024-1-1 10:10:10", time.UTC, col.Millisecond, "2024-01-01T10:10:10Z"},
+		{"2024-12-1T8:0:9.5Z", time.UTC, col.Millisecond, "2024-12-01T08:00:09.5Z"},
+		{"24-12-1", time.UTC, col.Millisecond, "not a time"},
+		{"2024-", time.UTC, col.Millisecond, "not a time"},
+		{"2024-123-1", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:00:00+15:00", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:00:00*08:00", time.UTC, col.Millisecond, "not a time"},
+		{"2024-05-01 08:00:00+08", time.UTC, col.Millisecond, "2024-05-01T00:00:00Z"},
+		{"2024-05-01 08:00:00Zx", time.UTC, col.Millisecond, "not a time"},
+		{"", time.UTC, col.Millisecond, "not a time"},
+		{"20240501", time.UTC, col.Millisecond, "not a time"},
+		{"1714550400000", time.UTC, col.Millisecond, "2024-05-01T08:00:00Z"},
 	}
 	for _, tt := range tests {
 		ts, err := ParseTime(tt.text, tt.zone, tt.p)
@@ -83,30 +84,30 @@ func TestParseTime(t *testing.T) {
 func TestTimeContextTime(t *testing.T) {
 	tests := []struct {
 		sql  string
-		p    Precision
+		p    col.Precision
 		want int64
 		code Code
 	}{
-		{"now", Nanosecond, 1714552200123456789, 0},
-		{"now()", Microsecond, 1714552200123456, 0},
-		{"now - 1h + 1s", Millisecond, 1714548601123, 0},
-		{"today()", Millisecond, 1714514400000, 0},
-		{"today + 1d", Millisecond, 1714600800000, 0},
-		{"'2024-05-01' + 12h", Millisecond, 1714557600000, 0},
-		{"1000 - 1u", Millisecond, 1000, 0},
-		{"1000 - 1u", Nanosecond, 0, 0},
-		{"-1000", Millisecond, -1000, 0},
-		{"now + 1n", Millisecond, 1714552200123 + 31*86400_000, 0},
-		{"now * 2", Millisecond, 0, errcode.ValueType},
-		{"now + 1", Millisecond, 0, errcode.ValueType},
-		{"1h + now", Millisecond, 0, errcode.ValueType},
-		{"now(1)", Millisecond, 0, errcode.ValueType},
-		{"ts", Millisecond, 0, errcode.ValueType},
-		{"NULL", Millisecond, 0, errcode.ValueType},
-		{"1.5", Millisecond, 0, errcode.ValueType},
-		{"'x'", Millisecond, 0, errcode.ValueType},
-		{"9223372036854775807 + 1a", Millisecond, 0, errcode.OutOfRange},
-		{"-9223372036854775808 - 1a", Millisecond, 0, errcode.OutOfRange},
+		{"now", col.Nanosecond, 1714552200123456789, 0},
+		{"now()", col.Microsecond, 1714552200123456, 0},
+		{"now - 1h + 1s", col.Millisecond, 1714548601123, 0},
+		{"today()", col.Millisecond, 1714514400000, 0},
+		{"today + 1d", col.Millisecond, 1714600800000, 0},
+		{"'2024-05-01' + 12h", col.Millisecond, 1714557600000, 0},
+		{"1000 - 1u", col.Millisecond, 1000, 0},
+		{"1000 - 1u", col.Nanosecond, 0, 0},
+		{"-1000", col.Millisecond, -1000, 0},
+		{"now + 1n", col.Millisecond, 1714552200123 + 31*86400_000, 0},
+		{"now * 2", col.Millisecond, 0, errcode.ValueType},
+		{"now + 1", col.Millisecond, 0, errcode.ValueType},
+		{"1h + now", col.Millisecond, 0, errcode.ValueType},
+		{"now(1)", col.Millisecond, 0, errcode.ValueType},
+		{"ts", col.Millisecond, 0, errcode.ValueType},
+		{"NULL", col.Millisecond, 0, errcode.ValueType},
+		{"1.5", col.Millisecond, 0, errcode.ValueType},
+		{"'x'", col.Millisecond, 0, errcode.ValueType},
+		{"9223372036854775807 + 1a", col.Millisecond, 0, errcode.OutOfRange},
+		{"-9223372036854775808 - 1a", col.Millisecond, 0, errcode.OutOfRange},
 	}
 	for _, tt := range tests {
 		s, err := Parse("SELECT " + tt.sql)
@@ -143,7 +144,7 @@ func TestParseDuration(t *testing.T) {
 }
 
 func TestPrecisionIsExact(t *testing.T) {
-	for _, p := range []Precision{Millisecond, Microsecond, Nanosecond} {
+	for _, p := range []col.Precision{col.Millisecond, col.Microsecond, col.Nanosecond} {
 		for _, ts := range []int64{0, 1, -1, 999, -999, 1714552200123, -62135596800000, math.MaxInt64 / 2, math.MinInt64 / 2} {
 			if got := p.Of(p.Time(ts)); got != ts {
 				t.Errorf("%s: %d becomes %d", p, ts, got)
@@ -169,13 +170,13 @@ func FuzzParseTime(tf *testing.F) {
 			}
 		}
 		if n, err := strconv.ParseInt(trimmed, 10, 64); err == nil && len(trimmed) >= minEpochDigits {
-			if ts, err := ParseTime(s, time.UTC, Microsecond); err != nil || ts != n {
+			if ts, err := ParseTime(s, time.UTC, col.Microsecond); err != nil || ts != n {
 				t.Errorf("%q: got %d, %v", s, ts, err)
 			}
 			return
 		}
-		if ts, err := ParseTime(s, time.UTC, Microsecond); err == nil && (!ok || !Microsecond.Time(ts).Equal(got.Truncate(time.Microsecond))) {
-			t.Errorf("%q: stored as %v, want %v", s, Microsecond.Time(ts), got)
+		if ts, err := ParseTime(s, time.UTC, col.Microsecond); err == nil && (!ok || !col.Microsecond.Time(ts).Equal(got.Truncate(time.Microsecond))) {
+			t.Errorf("%q: stored as %v, want %v", s, col.Microsecond.Time(ts), got)
 		}
 		if ok {
 			if year := got.Year(); year < -1 || year > 10000 {

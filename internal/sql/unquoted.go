@@ -1,5 +1,7 @@
 package sql
 
+import "github.com/tarbitrator/tarbitrator/internal/col"
+
 // Without quotes, 2027-01-07 is a subtraction, whose result is a time in January 1970. This file recognizes
 // such a date, so that package expr can refuse it where a time is expected.
 //
@@ -43,7 +45,7 @@ func SubtractsDate(e Expr) bool {
 // datePartOf returns the value of e if that is a literal of up to four digits.
 func datePartOf(e Expr) (n int64, ok bool) {
 	l, ok := e.(*Literal)
-	if !ok || l.Value.Type != TypeBigInt {
+	if !ok || l.Value.Type != col.TypeBigInt {
 		return 0, false
 	}
 	return l.Value.Int, l.Value.Int >= 0 && l.Value.Int <= 9999
@@ -81,7 +83,7 @@ func explicitArithmetic(e Expr) Expr {
 		if withoutLast, ok := b.X.(*Binary); ok { // the first two numbers may spell a date too
 			b = withoutLast
 		}
-		b.Y = &Call{Name: "cast", Args: []Expr{b.Y}, Type: Column{Type: TypeBigInt, Length: 8}}
+		b.Y = &Call{Name: "cast", Args: []Expr{b.Y}, Type: col.Column{Type: col.TypeBigInt, Length: 8}}
 		return true
 	})
 	return e

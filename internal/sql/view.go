@@ -205,7 +205,7 @@ func (s *Source) IsView() bool { return s.Query != nil && s.Table.Name != "" }
 // InView adds the name of a view to an error in its query. The result has no position, because that would
 // not refer to the client's statement.
 func InView(err error, view TableName) error {
-	if code := codeOf(err); code != 0 {
+	if code := errcode.Of(err); code != 0 {
 		return &Error{Code: code, Text: fmt.Sprintf("%s (in view %s)", err, view)}
 	}
 	return err

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -179,14 +180,14 @@ func FormatMinutes(minutes int64) string {
 }
 
 // TimeUnit returns Precision as the unit of the database's timestamps.
-func (o Options) TimeUnit() sql.Precision {
+func (o Options) TimeUnit() col.Precision {
 	switch o.Precision {
 	case "us":
-		return sql.Microsecond
+		return col.Microsecond
 	case "ns":
-		return sql.Nanosecond
+		return col.Nanosecond
 	}
-	return sql.Millisecond
+	return col.Millisecond
 }
 
 // KEEP must change at the same log entry on all replicas of a vgroup. Every replica therefore

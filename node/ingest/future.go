@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -35,7 +35,7 @@ func (w *Writer) FutureLimit(s access.Session) FutureLimit {
 }
 
 // Newest returns the largest accepted timestamp.
-func (l FutureLimit) Newest(p sql.Precision) int64 {
+func (l FutureLimit) Newest(p col.Precision) int64 {
 	if l.ahead == 0 {
 		return math.MaxInt64
 	}
@@ -43,7 +43,7 @@ func (l FutureLimit) Newest(p sql.Precision) int64 {
 }
 
 // Error returns the error for a timestamp beyond the limit. It wraps fault.ErrOutOfRange.
-func (l FutureLimit) Error(p sql.Precision, ts int64) error {
+func (l FutureLimit) Error(p col.Precision, ts int64) error {
 	return fmt.Errorf("%w: %s is further ahead than maxFutureTime (%s): check the sender's clock and precision; "+
 		"for forecasts, raise it, as in ALTER CLUSTER SET maxFutureTime '30d'",
 		fault.ErrOutOfRange, p.Time(ts).UTC().Format(time.RFC3339), printable.Duration(l.ahead))

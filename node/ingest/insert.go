@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -151,7 +152,7 @@ func (w *Writer) resolve(
 // that a table named twice goes to one vgroup even during a split.
 type destination struct {
 	db         meta.Database
-	precision  sql.Precision
+	precision  col.Precision
 	newest     int64 // the largest timestamp that maxFutureTime allows
 	allowed    bool  // the session may write to all its tables
 	firstRoute int   // index of its first entry in insertion.routes

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -77,7 +78,7 @@ type schemaVersion struct {
 // super table and the tag values with which a missing child table is created.
 type usingBuffers struct {
 	clauses []op.Using
-	tags    []sql.Value
+	tags    []col.Value
 }
 
 // reserve allocates space for a clause with the given number of tags, and returns the index of its first tag.
@@ -198,7 +199,7 @@ func (i *insertion) appendToBatch(r *vgroupRoute, t *op.TableRows) *batch {
 	}
 	b := &i.batches[r.batch]
 	if len(b.tables) == 0 || b.tables[len(b.tables)-1].Rows != t.Rows {
-		i.rows.Memory.Charge(alloc.Size[sql.Values](len(t.Rows.Columns))) // the leader copies the columns of each run
+		i.rows.Memory.Charge(alloc.Size[col.Values](len(t.Rows.Columns))) // the leader copies the columns of each run
 	}
 	b.tables = alloc.Append(i.rows.Memory, b.tables, *t)
 	return b

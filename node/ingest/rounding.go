@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // A database rounds timestamps down to its precision, so two samples of a request may meet in one row.
@@ -55,7 +55,7 @@ type Replacement[T any] struct {
 }
 
 // Reason returns the cause of the loss and the remedy.
-func (r *Replacement[T]) Reason(p sql.Precision) string {
+func (r *Replacement[T]) Reason(p col.Precision) string {
 	return fmt.Sprintf("a later value of %.64q replaced this one, because PRECISION '%s' rounds both times to %s: "+
 		"use a database with a finer PRECISION", r.Field, p, p.Time(r.Time).Format(time.RFC3339Nano))
 }

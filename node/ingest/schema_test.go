@@ -3,15 +3,15 @@ package ingest
 import (
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 func TestSchemaCacheIsBounded(t *testing.T) {
 	var c schemaCache
-	wide := route.Schema{Columns: make([]sql.Column, 4096)}
+	wide := route.Schema{Columns: make([]col.Column, 4096)}
 	for g := range id.Group(1000) {
 		c.put(schemaKey{group: g / 2}, cachedSchema{Schema: wide})
 	}

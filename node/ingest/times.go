@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -129,7 +130,7 @@ func (w *Writer) settleTimes(
 }
 
 // isLive reports whether every repeated time in b is live.
-func (b *batch) isLive(m sql.TimeContext, p sql.Precision, doubts sql.Doubts) bool {
+func (b *batch) isLive(m sql.TimeContext, p col.Precision, doubts sql.Doubts) bool {
 	for _, t := range b.tables {
 		for row := t.From; row < t.To; row++ {
 			if stamp := doubts.Stamp(t.Rows, row); stamp.ShiftSeconds > 0 {
@@ -166,7 +167,7 @@ func (b *batch) keepRows(memory *alloc.Allocator, keep func(t *op.TableRows, row
 // countReplaced counts the rows of b that lose a value to rounding.
 func (b *batch) countReplaced(memory *alloc.Allocator, dest *destination, doubts sql.Doubts, lost *discards) {
 	log := RoundingLog[struct{}]{Memory: memory}
-	columns := map[*sql.Rows][]string{}
+	columns := map[*col.Rows][]string{}
 	for _, t := range b.tables {
 		names, found := columns[t.Rows]
 		if !found {

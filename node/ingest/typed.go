@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -30,7 +31,7 @@ type TableRows struct {
 	// SuperTable, and keeps its tags, except that a series regains what it has lost to DROP TAG.
 	SuperTable string
 	TagNames   []string
-	TagValues  []sql.Value
+	TagValues  []col.Value
 	TTLDays    uint32 // of a table that is created
 	// TagsOmitted saves the cost of the tags of a child table that should exist. Such a write is not
 	// retried: if a table is missing, altered or moved, the caller must try again with the tags.
@@ -43,12 +44,12 @@ type TableRows struct {
 	// a row has all columns in table order.
 	Columns []string
 	// Values holds one or more rows, one after another.
-	Values []sql.Value
+	Values []col.Value
 
 	// If Rows is set, its rows [From, To) replace Columns and Values. Several tables may share it.
 	// It is not copied, so it must not be modified after an error. Only the leader validates it.
 	// It requires WriteAll.
-	Rows     *sql.Rows
+	Rows     *col.Rows
 	From, To int
 }
 
@@ -71,7 +72,7 @@ func sizeOfNames(names []string) (n int) {
 	return n
 }
 
-func sizeOfValues(values []sql.Value) (n int) {
+func sizeOfValues(values []col.Value) (n int) {
 	for i := range values {
 		n += valueBytes + len(values[i].Text)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -36,7 +37,7 @@ func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 64*(2+len(b.tables))), insertVersion)
 	out = route.AppendID(out, stmtID)
 	out = binary.AppendUvarint(out, uint64(len(b.tables)))
-	var scratch sql.Values
+	var scratch col.Values
 	for rest := b.tables; len(rest) > 0; {
 		n := 1
 		for n < len(rest) && rest[n].Rows == rest[0].Rows {
@@ -59,8 +60,8 @@ func appendTTLs(out []byte, tables []op.TableRows) []byte {
 	return out
 }
 
-// appendRun encodes tables that share one sql.Rows, which may also hold rows for other vgroups.
-func appendRun(out []byte, tables []op.TableRows, scratch *sql.Values) []byte {
+// appendRun encodes tables that share one col.Rows, which may also hold rows for other vgroups.
+func appendRun(out []byte, tables []op.TableRows, scratch *col.Values) []byte {
 	all, rows, inOrder := tables[0].Rows, 0, true
 	for i := range tables {
 		from, to := tables[i].Span()
@@ -68,7 +69,7 @@ func appendRun(out []byte, tables []op.TableRows, scratch *sql.Values) []byte {
 		rows += to - from
 	}
 
-	selectRows := func(column *sql.Values) *sql.Values {
+	selectRows := func(column *col.Values) *col.Values {
 		if inOrder && rows == all.Len() {
 			return column
 		}
@@ -83,7 +84,7 @@ func appendRun(out []byte, tables []op.TableRows, scratch *sql.Values) []byte {
 
 	out = binary.AppendUvarint(out, uint64(rows))
 	out = binary.AppendUvarint(out, uint64(len(all.Columns)))
-	out = route.AppendColumn(out, selectRows(&sql.Values{Column: sql.Column{Type: sql.TypeTimestamp, Length: 8}, Ints: all.Timestamps}))
+	out = route.AppendColumn(out, selectRows(&col.Values{Column: col.Column{Type: col.TypeTimestamp, Length: 8}, Ints: all.Timestamps}))
 	for i := range all.Columns {
 		out = route.AppendColumn(out, selectRows(&all.Columns[i]))
 	}
@@ -108,11 +109,11 @@ func appendTable(out []byte, t *op.TableRows) []byte {
 	for _, v := range using.Tags {
 		out = append(out, byte(v.Type))
 		switch v.Type.Storage() {
-		case sql.StoreInts:
+		case col.StoreInts:
 			out = binary.LittleEndian.AppendUint64(out, uint64(v.Int))
-		case sql.StoreFloats:
+		case col.StoreFloats:
 			out = binary.LittleEndian.AppendUint64(out, math.Float64bits(v.Float))
-		case sql.StoreBytes:
+		case col.StoreBytes:
 			out = unpack.AppendPrefixed(out, v.Text)
 		}
 	}
@@ -133,13 +134,13 @@ type insertReader struct {
 	texts        strings.Builder // backing store for all names and text tags
 }
 
-// decodeInsert decodes the output of encodeInsert. The tables of a run share one sql.Rows.
+// decodeInsert decodes the output of encodeInsert. The tables of a run share one col.Rows.
 func decodeInsert(body []byte) (op.StatementID, *batch, error) {
 	r := &insertReader{Reader: route.NewReader(body, insertVersion)}
 	stmtID := r.StatementID()
 	n := r.Count(maxTables, minTableBytes)
 	b := &batch{tables: make([]op.TableRows, 0, n)}
-	rows, used := &sql.Rows{}, 0
+	rows, used := &col.Rows{}, 0
 	for len(b.tables) < n && r.Err() == nil {
 		if used == rows.Len() {
 			rows, used = r.readRows(), 0
@@ -170,22 +171,22 @@ func (r *insertReader) readTTLs(tables []op.TableRows) {
 }
 
 // readRows decodes the rows of a run.
-func (r *insertReader) readRows() *sql.Rows {
+func (r *insertReader) readRows() *col.Rows {
 	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(catalog.MaxColumns))
-	var times sql.Values
-	if r.ColumnInto(&times, n); times.Type != sql.TypeTimestamp {
+	var times col.Values
+	if r.ColumnInto(&times, n); times.Type != col.TypeTimestamp {
 		r.Reject("rows without a timestamp")
 	}
-	rows := &sql.Rows{Timestamps: times.Ints, Columns: slices.Grow([]sql.Values(nil), columns)}
+	rows := &col.Rows{Timestamps: times.Ints, Columns: slices.Grow([]col.Values(nil), columns)}
 	for i := 0; i < columns && r.Err() == nil; i++ {
-		rows.Columns = append(rows.Columns, sql.Values{})
+		rows.Columns = append(rows.Columns, col.Values{})
 		r.ColumnInto(&rows.Columns[i], n)
 	}
 	return rows
 }
 
 // readTable decodes a table whose first row is at index from of rows.
-func (r *insertReader) readTable(rows *sql.Rows, from int) op.TableRows {
+func (r *insertReader) readTable(rows *col.Rows, from int) op.TableRows {
 	t := op.TableRows{Table: r.readText(route.MaxNameBytes), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64)), Rows: rows, From: from}
 	t.To = from + int(r.UpTo(uint64(rows.Len()-from)))
 	if t.To == from {
@@ -202,14 +203,14 @@ func (r *insertReader) readTable(rows *sql.Rows, from int) op.TableRows {
 	return t
 }
 
-func (r *insertReader) readTag() sql.Value {
-	v := sql.Value{Type: catalog.DecodeType(&r.Reader.Reader)}
+func (r *insertReader) readTag() col.Value {
+	v := col.Value{Type: catalog.DecodeType(&r.Reader.Reader)}
 	switch v.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		v.Int = int64(r.Uint64())
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		v.Float = math.Float64frombits(r.Uint64())
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		v.Text = r.readText(sql.MaxStatement)
 	}
 	return v

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -16,15 +17,15 @@ import (
 )
 
 func sampleInsert() *batch {
-	rows := sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeDouble, Length: 8}, {Name: "s", Type: sql.TypeVarchar, Length: 10}}, 2)
+	rows := col.NewRows([]col.Column{{Name: "v", Type: col.TypeDouble, Length: 8}, {Name: "s", Type: col.TypeVarchar, Length: 10}}, 2)
 	rows.Timestamps = append(rows.Timestamps, 1, 2)
-	rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1.5})
+	rows.Columns[0].AppendValue(col.Value{Type: col.TypeDouble, Float: 1.5})
 	rows.Columns[0].AppendNull()
-	rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: "x"})
-	rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: ""})
+	rows.Columns[1].AppendValue(col.Value{Type: col.TypeVarchar, Text: "x"})
+	rows.Columns[1].AppendValue(col.Value{Type: col.TypeVarchar, Text: ""})
 	return &batch{tables: []op.TableRows{
 		{Table: "t", Rows: rows},
-		{Table: "c", Rows: rows, Using: &op.Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeVarchar, Text: "roof"}, {}, {Type: sql.TypeBigInt, Int: 7}}}},
+		{Table: "c", Rows: rows, Using: &op.Using{Stable: "st", Tags: []col.Value{{Type: col.TypeVarchar, Text: "roof"}, {}, {Type: col.TypeBigInt, Int: 7}}}},
 	}}
 }
 
@@ -36,8 +37,8 @@ func FuzzInsert(tf *testing.F) {
 	rows := seed.tables[0].Rows
 	rows.Timestamps = []int64{vtest.Now.UnixMilli(), vtest.Now.UnixMilli() + 1}
 	f.Add(encodeInsert(op.StatementID{Boot: 1, Seq: 2}, seed))
-	columns := append([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}, route.Declarations(rows.Columns)...)
-	tags := []sql.Column{{Name: "a", Type: sql.TypeVarchar, Length: 4}, {Name: "b", Type: sql.TypeInt}, {Name: "c", Type: sql.TypeBigInt}}
+	columns := append([]col.Column{{Name: "ts", Type: col.TypeTimestamp}}, route.Declarations(rows.Columns)...)
+	tags := []col.Column{{Name: "a", Type: col.TypeVarchar, Length: 4}, {Name: "b", Type: col.TypeInt}, {Name: "c", Type: col.TypeBigInt}}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		stmtID, b, err := decodeInsert(body)
 		if err != nil {
@@ -84,12 +85,12 @@ func TestWireFormatCompatibility(t *testing.T) {
 // wideInsert returns a batch with one row for each of n tables. Like the batch of one of two vgroups,
 // it uses every second row of the statement.
 func wideInsert(n int) *batch {
-	rows, b := sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeDouble, Length: 8}, {Name: "n", Type: sql.TypeInt, Length: 4}, {Name: "s", Type: sql.TypeVarchar, Length: 10}}, 2*n), &batch{}
+	rows, b := col.NewRows([]col.Column{{Name: "v", Type: col.TypeDouble, Length: 8}, {Name: "n", Type: col.TypeInt, Length: 4}, {Name: "s", Type: col.TypeVarchar, Length: 10}}, 2*n), &batch{}
 	for i := range 2 * n {
 		rows.Timestamps = append(rows.Timestamps, int64(i))
-		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: float64(i)})
+		rows.Columns[0].AppendValue(col.Value{Type: col.TypeDouble, Float: float64(i)})
 		rows.Columns[1].AppendNull()
-		rows.Columns[2].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: fmt.Sprint(i)})
+		rows.Columns[2].AppendValue(col.Value{Type: col.TypeVarchar, Text: fmt.Sprint(i)})
 		if i%2 == 1 {
 			b.tables = append(b.tables, op.TableRows{Table: fmt.Sprint("t", i), Rows: rows, From: i, To: i + 1})
 		}
@@ -108,7 +109,7 @@ func TestForwardedTablesKeepTheirRows(t *testing.T) {
 		text := t.Table
 		for row, to := t.Span(); row < to; row++ {
 			for _, c := range t.Rows.Columns {
-				text += fmt.Sprint(t.Rows.Timestamps[row], c.Column, c.Value(row))
+				text += fmt.Sprint(t.Rows.Timestamps[row], " ", sql.Declare(c.Column), " ", c.Value(row))
 			}
 		}
 		return text

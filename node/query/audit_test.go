@@ -12,6 +12,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -130,8 +131,8 @@ func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 	e, log := newAuditedEngine(t)
 	for _, name := range []string{"a", "b", "a"} {
-		table := format.Table{Name: name, Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
-		table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
+		table := format.Table{Name: name, Time: col.Column{Name: "ts", Type: col.TypeTimestamp, Length: 8}}
+		table.Rows = col.NewRows([]col.Column{{Name: "v", Type: col.TypeInt, Length: 4}}, 0)
 		frame, err := format.Pack([]format.Table{table})
 		if err == nil {
 			_, err = backupsOf(e).Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
@@ -147,8 +148,8 @@ func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 
 func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
 	e, log := newAuditedEngine(t)
-	table := format.Table{Name: strings.Repeat("\x01", 150), Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
-	table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
+	table := format.Table{Name: strings.Repeat("\x01", 150), Time: col.Column{Name: "ts", Type: col.TypeTimestamp, Length: 8}}
+	table.Rows = col.NewRows([]col.Column{{Name: "v", Type: col.TypeInt, Length: 4}}, 0)
 	frame, err := format.Pack([]format.Table{table})
 	if err != nil {
 		t.Fatal(err)

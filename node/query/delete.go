@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -96,7 +98,7 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 			change, err = src.Vnode.SelectTables(ctx, change)
 		}
 		change.Grace = catalog.Grace(cmp.Or(r.Grace, e.graceForStreams(src.Vnode.Group(), change.Range, r.Time.Now)))
-		change.Text = sql.Truncate(r.Text, catalog.MaxDeletionTextBytes)
+		change.Text = printable.Truncate(r.Text, catalog.MaxDeletionTextBytes)
 		return change, causeOr(ctx, err)
 	}
 	if r.Share != nil {
@@ -166,7 +168,7 @@ func checkBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
 		if err != nil {
 			return err
 		}
-		if o.Column.Type != sql.TypeBool && o.Column.Type != sql.TypeJSON { // only a JSON true counts as true
+		if o.Column.Type != col.TypeBool && o.Column.Type != col.TypeJSON { // only a JSON true counts as true
 			return &sql.Error{Code: errcode.DeleteWhere, Text: "DELETE: " + sql.Brief(e) +
 				" is not a boolean condition: write a comparison on each side of AND and OR, or use IN (a, b)"}
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -19,7 +20,7 @@ const maxKeptTimes = 500_000
 // A result in time order, ascending or descending, never does, so it can have any length.
 type distinctTimes struct {
 	memory    *alloc.Allocator
-	precision sql.Precision
+	precision col.Precision
 
 	pages     []pageTimes
 	forgotten int // pages[:forgotten] have only their ranges

@@ -5,7 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -39,7 +41,7 @@ func appendCastCheck(q *sql.Select) (_ *sql.Select, hasCast bool) {
 		sql.Walk(item.Expr, func(e sql.Expr) bool {
 			if call, ok := e.(*sql.Call); ok && call.Name == "cast" && len(call.Args) == 1 {
 				failed := &sql.Binary{Op: sql.OpAnd, X: &sql.IsNull{X: call}, Y: &sql.IsNull{X: call.Args[0], Not: true}}
-				name := sql.Value{Type: sql.TypeVarchar, Text: sql.Truncate(call.String(), maxCastTextBytes)}
+				name := col.Value{Type: col.TypeVarchar, Text: printable.Truncate(call.String(), maxCastTextBytes)}
 				whens = append(whens, sql.When{
 					Cond: &sql.Binary{Op: sql.OpAnd, X: &sql.IsNull{X: item.Expr}, Y: failed}, Result: &sql.Literal{Value: name},
 				})

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -101,7 +101,7 @@ func createPumps(b *testing.B, pumps, days, rowsPerDay int) (e *Engine, where st
 	const dayMillis = 86_400_000
 	host, e := newHostPair(b, 0, 0)
 	run(b, e, "CREATE STABLE pumps (ts TIMESTAMP, run BOOL, kw DOUBLE, total BIGINT) TAGS (hall INT)")
-	columns := []sql.Column{{Name: "run", Type: sql.TypeBool}, {Name: "kw", Type: sql.TypeDouble}, {Name: "total", Type: sql.TypeBigInt}}
+	columns := []col.Column{{Name: "run", Type: col.TypeBool}, {Name: "kw", Type: col.TypeDouble}, {Name: "total", Type: col.TypeBigInt}}
 	first, random := (start/dayMillis-int64(days))*dayMillis, rand.New(rand.NewPCG(1, 2))
 
 	for pump := range pumps {
@@ -109,7 +109,7 @@ func createPumps(b *testing.B, pumps, days, rowsPerDay int) (e *Engine, where st
 		run(b, e, "CREATE TABLE "+name+" USING pumps TAGS (1)")
 		v := host.replicas[route.ShardOf(name, host.view.Databases[0].Groups)]
 		for day := range days {
-			r := sql.NewRows(columns, rowsPerDay)
+			r := col.NewRows(columns, rowsPerDay)
 			for n := int64(day * rowsPerDay); r.Len() < rowsPerDay; n++ {
 				r.Timestamps = append(r.Timestamps, first+n*dayMillis/int64(rowsPerDay))
 				r.Columns[0].AppendInt(n / 500 % 2)

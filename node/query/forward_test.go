@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -71,7 +72,7 @@ func (l *leaderlessGroup) open(t *testing.T) {
 		running.Wait()
 	})
 	l.v.LeaderChanged(1, id.UUID{1}, true)
-	create := op.CreateTable{Name: "t", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
+	create := op.CreateTable{Name: "t", Columns: []col.Column{column("ts", col.TypeTimestamp), column("v", col.TypeDouble)}}
 	if _, err := l.v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: create}); err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +141,7 @@ func TestRetriedDropFindsTable(t *testing.T) {
 func TestPartialDropIsUnknownOutcome(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 3, proposeErr: consensus.ErrBusy}
 	l.open(t)
-	other := op.CreateTable{Name: "u", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
+	other := op.CreateTable{Name: "u", Columns: []col.Column{column("ts", col.TypeTimestamp), column("v", col.TypeDouble)}}
 	if _, err := l.v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: 2}, Op: other}); err != nil {
 		t.Fatal(err)
 	}

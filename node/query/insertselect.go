@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -49,10 +50,10 @@ type resultWriter struct {
 	*selection
 	table     sql.TableName
 	names     []string
-	schema    []sql.Column // all columns of the table
-	columns   []sql.Column // the target of each column of the query
+	schema    []col.Column // all columns of the table
+	columns   []col.Column // the target of each column of the query
 	key       int          // the column of the query that has the timestamps
-	precision sql.Precision
+	precision col.Precision
 
 	readsTarget bool // the only page has all rows
 	times       distinctTimes
@@ -178,12 +179,12 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	}
 
 	if w.readsTarget {
-		if err := w.eachBatch(m, b, rows, func(values []sql.Value) error { return w.checkValues(ctx, values) }); err != nil {
+		if err := w.eachBatch(m, b, rows, func(values []col.Value) error { return w.checkValues(ctx, values) }); err != nil {
 			return err
 		}
 		moveExtremesFirst(rows) // only the leader knows which times it accepts, and it refuses a whole batch
 	}
-	return w.eachBatch(m, b, rows, func(values []sql.Value) error {
+	return w.eachBatch(m, b, rows, func(values []col.Value) error {
 		cpu.Release(ctx)
 		tables := []ingest.TableRows{{Table: w.table.Name, Columns: w.names, Values: values}}
 		n, err := w.writer.Write(ctx, w.session, w.table.Database, tables)
@@ -203,7 +204,7 @@ func moveExtremesFirst(rows []timedRow) {
 }
 
 // checkValues returns the error that a write would return for a value that does not fit its column.
-func (w *resultWriter) checkValues(ctx context.Context, values []sql.Value) error {
+func (w *resultWriter) checkValues(ctx context.Context, values []col.Value) error {
 	m := w.env.Memory.Fork(ctx)
 	defer m.Release()
 	_, _, err := (&sql.Batches{Memory: m}).AppendTyped(w.schema, w.names, values)
@@ -212,12 +213,12 @@ func (w *resultWriter) checkValues(ctx context.Context, values []sql.Value) erro
 
 // eachBatch converts rows of b, and calls visit with the values of each write. The first write has at least two
 // rows, if there are as many. visit must not keep its argument.
-func (w *resultWriter) eachBatch(m *alloc.Allocator, b *exec.Batch, rows []timedRow, visit func([]sql.Value) error) error {
-	var values []sql.Value
+func (w *resultWriter) eachBatch(m *alloc.Allocator, b *exec.Batch, rows []timedRow, visit func([]col.Value) error) error {
+	var values []col.Value
 	bytes := 0
 	for n, row := range rows {
 		for i, c := range w.columns {
-			v := sql.Value{Type: sql.TypeTimestamp, Int: row.ts}
+			v := col.Value{Type: col.TypeTimestamp, Int: row.ts}
 			if i != w.key {
 				var err error
 				if v, err = w.convert(b.Columns[i].Value(row.index), c); err != nil {
@@ -261,21 +262,21 @@ const maxNumberTextBytes = 1024
 
 // convert converts v by the rules of INSERT ... VALUES. Unlike CAST, they refuse a value that does
 // not fit its column.
-func (w *resultWriter) convert(v sql.Value, to sql.Column) (sql.Value, error) {
+func (w *resultWriter) convert(v col.Value, to col.Column) (col.Value, error) {
 	switch {
 	case v.IsNull() || v.Type == to.Type:
 		return v, nil
-	case v.Type.Storage() == sql.StoreBytes:
-		v.Type = sql.TypeVarchar
-	case to.Type.Storage() == sql.StoreBytes:
+	case v.Type.Storage() == col.StoreBytes:
+		v.Type = col.TypeVarchar
+	case to.Type.Storage() == col.StoreBytes:
 		v = expr.Convert(&w.env, v, varchar("", maxNumberTextBytes))
-	case v.Type.Storage() == sql.StoreFloats && to.Type.Integer() && math.Abs(v.Float) >= 1<<53:
+	case v.Type.Storage() == col.StoreFloats && to.Type.Integer() && math.Abs(v.Float) >= 1<<53:
 		return v, &sql.Error{Code: errcode.Value, Text: fmt.Sprintf("Value out of range: the %s %.0f may have lost its last digits: "+
 			"write CAST(... AS %s) around it, which keeps a sum of integers exact (%s)", v.Type, v.Float, to.Type, to.Name)}
-	case v.Type.Storage() == sql.StoreFloats:
-		v.Type = sql.TypeDouble
-	case v.Type != sql.TypeUBigInt || v.Int >= 0:
-		v.Type = sql.TypeBigInt
+	case v.Type.Storage() == col.StoreFloats:
+		v.Type = col.TypeDouble
+	case v.Type != col.TypeUBigInt || v.Int >= 0:
+		v.Type = col.TypeBigInt
 	}
 	return w.env.Time.Scalar(&sql.Literal{Value: v}, to, w.precision)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -17,7 +18,7 @@ import (
 // and asks each vgroup for NULL in place of the columns that it lacks.
 
 // missingColumns lists the columns and tags of a super table that each vgroup lacks.
-type missingColumns map[id.Group][]sql.Column
+type missingColumns map[id.Group][]col.Column
 
 // uniteSchemas gives the super table t the columns and tags of all vgroups.
 func (s *selection) uniteSchemas(ctx context.Context, db meta.Database, t *plan.Table) (missingColumns, error) {
@@ -45,7 +46,7 @@ func (s *selection) uniteSchemas(ctx context.Context, db meta.Database, t *plan.
 
 // uniteColumns returns the longer list, with the greater length of each column. It returns
 // exec.ErrAltered if the lists differ by more than added and widened columns.
-func uniteColumns(a, b []sql.Column) ([]sql.Column, error) {
+func uniteColumns(a, b []col.Column) ([]col.Column, error) {
 	if len(a) < len(b) {
 		a, b = b, a
 	}
@@ -60,7 +61,7 @@ func uniteColumns(a, b []sql.Column) ([]sql.Column, error) {
 }
 
 // withNulls returns a fragment whose select list has NULL in place of the given columns.
-func withNulls(fragment *sql.Select, columns []sql.Column) *sql.Select {
+func withNulls(fragment *sql.Select, columns []col.Column) *sql.Select {
 	if len(columns) == 0 {
 		return fragment
 	}

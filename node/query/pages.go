@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -188,7 +189,7 @@ func (s *selection) forwardPage(ctx context.Context, m *alloc.Allocator, g id.Gr
 		return nil, err
 	}
 	buffers.Release()
-	m.Charge(alloc.Size[sql.Values](len(p.Columns)) + int64(len(response)))
+	m.Charge(alloc.Size[col.Values](len(p.Columns)) + int64(len(response)))
 	return p, nil
 }
 

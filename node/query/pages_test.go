@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -104,10 +104,10 @@ func newHostPair(t testing.TB, memory int64, rows int) (*pairHost, *Engine) {
 			name += "c"
 		}
 		run(t, e, fmt.Sprintf("CREATE TABLE %s USING st TAGS (%d)", name, i))
-		columns := []sql.Column{{Name: "v", Type: sql.TypeBigInt}, {Name: "s", Type: sql.TypeVarchar, Length: 20}}
+		columns := []col.Column{{Name: "v", Type: col.TypeBigInt}, {Name: "s", Type: col.TypeVarchar, Length: 20}}
 		const batchRows = 20_000
 		for from := 0; from < rows; from += batchRows {
-			r := sql.NewRows(columns, batchRows)
+			r := col.NewRows(columns, batchRows)
 			for n := from; n < min(rows, from+batchRows); n++ {
 				r.Timestamps = append(r.Timestamps, start+int64(n))
 				r.Columns[0].Ints = append(r.Columns[0].Ints, int64(n*7919%rows))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -121,7 +122,7 @@ type member struct {
 }
 
 // lookUpPattern is lookUp for a pattern.
-func (s *selection) lookUpPattern(ctx context.Context, pattern sql.TableName) (*plan.Table, sql.Precision, error) {
+func (s *selection) lookUpPattern(ctx context.Context, pattern sql.TableName) (*plan.Table, col.Precision, error) {
 	members, err := s.findMembers(ctx, pattern)
 	if err != nil {
 		return nil, 0, err
@@ -132,7 +133,7 @@ func (s *selection) lookUpPattern(ctx context.Context, pattern sql.TableName) (*
 	}
 
 	t := &plan.Table{Name: pattern}
-	var precision sql.Precision
+	var precision col.Precision
 	t.Schema, precision = mergeMembers(s.env.Memory, members)
 	t.Open = func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) (fetches []exec.Fetch) {
 		r := s.pageRequest(fragment)
@@ -177,7 +178,7 @@ func (s *selection) findMembers(ctx context.Context, pattern sql.TableName) ([]*
 		for i, m := range round {
 			switch {
 			case errs[i] == nil:
-				s.env.Memory.Charge(alloc.Size[sql.Column](2 * (len(m.Columns) + len(m.Tags)))) // twice, for the names
+				s.env.Memory.Charge(alloc.Size[col.Column](2 * (len(m.Columns) + len(m.Tags)))) // twice, for the names
 			case s.isGone(m, errs[i]):
 				m.Columns = nil
 			default:

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -36,7 +37,7 @@ func (m *majority[T]) vote(v T) {
 
 // columnForm is what the members must agree on for a name.
 type columnForm struct {
-	sql.Type
+	col.Type
 	isTag bool
 }
 
@@ -50,7 +51,7 @@ func (f columnForm) String() string {
 // timeForm is what the members must agree on for their first column.
 type timeForm struct {
 	name      string
-	precision sql.Precision
+	precision col.Precision
 }
 
 func (f timeForm) String() string { return fmt.Sprintf("%s with precision %s", f.name, f.precision) }
@@ -59,9 +60,9 @@ func (m *member) timeForm() timeForm { return timeForm{m.Columns[0].Name, m.db.O
 
 // forms iterates over the columns and tags of m, without the timestamp. It omits those with the name of a
 // pseudo column, so that no site can pose as another one, and those with the name of the merged timestamp.
-func (m *member) forms(timeName string) iter.Seq2[sql.Column, columnForm] {
-	return func(yield func(sql.Column, columnForm) bool) {
-		for i, list := range [][]sql.Column{m.Columns[1:], m.Tags} {
+func (m *member) forms(timeName string) iter.Seq2[col.Column, columnForm] {
+	return func(yield func(col.Column, columnForm) bool) {
+		for i, list := range [][]col.Column{m.Columns[1:], m.Tags} {
 			for _, c := range list {
 				reserved := c.Name == sql.DatabaseColumn || c.Name == "tbname" || c.Name == timeName
 				if !reserved && !yield(c, columnForm{c.Type, i == 1}) {
@@ -81,7 +82,7 @@ type mergedColumn struct {
 
 // mergeMembers returns the merged schema and precision of at least one member, and sets the members' conflicts.
 // Columns and tags are in the order of their first appearance.
-func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql.Precision) {
+func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, col.Precision) {
 	var times majority[timeForm]
 	for _, m := range members {
 		times.vote(m.timeForm())
@@ -101,7 +102,7 @@ func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql
 	}
 
 	// The winners are known only after all members have voted, so a second pass finds the conflicts and lengths.
-	merged := route.Schema{Merged: true, Columns: []sql.Column{members[0].Columns[0]}}
+	merged := route.Schema{Merged: true, Columns: []col.Column{members[0].Columns[0]}}
 	merged.Columns[0].Name = time.name
 	for _, m := range members {
 		merged.Super = merged.Super || m.Super
@@ -118,7 +119,7 @@ func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql
 	}
 
 	for _, u := range columns {
-		c := sql.Column{Name: u.name, Type: u.form.winner.Type, Length: u.length}
+		c := col.Column{Name: u.name, Type: u.form.winner.Type, Length: u.length}
 		if u.form.winner.isTag {
 			merged.Tags = alloc.Append(memory, merged.Tags, c)
 		} else {
@@ -162,7 +163,7 @@ func usedPart(memory *alloc.Allocator, merged route.Schema, fragment *sql.Select
 			return true
 		})
 	})
-	named := func(all []sql.Column) (used []sql.Column) {
+	named := func(all []col.Column) (used []col.Column) {
 		for _, c := range all {
 			if names[c.Name] {
 				used = alloc.Append(memory, used, c)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -20,7 +21,7 @@ import (
 // presenceTable exists only in fragments. A leader that does not know it answers "not supported".
 var presenceTable = sql.TableName{Database: sql.InformationSchema, Name: "present_samples"}
 
-var presenceTime = column("ts", sql.TypeTimestamp)
+var presenceTime = column("ts", col.TypeTimestamp)
 
 // A SampledTable is a vgroup's share of a super table.
 type SampledTable struct {
@@ -58,7 +59,7 @@ func (t *Task) readPresence(ctx context.Context, from, to int64, unsearched map[
 	var table SampledTable // its rows may continue on the next page
 	return t.read(ctx, &selection{parsed: q, findsSamples: true}, func(page *Result) error {
 		for row := range page.Rows {
-			c := sql.Column{Name: page.Columns[0].Value(row).Text, Type: sql.Type(page.Columns[1].Ints[row])}
+			c := col.Column{Name: page.Columns[0].Value(row).Text, Type: col.Type(page.Columns[1].Ints[row])}
 			switch exec.Presence(page.Columns[2].Ints[row]) {
 			case exec.ColumnWithValue:
 				table.Schema.Columns, table.Sampled = append(table.Schema.Columns, c), append(table.Sampled, c.Name)
@@ -100,8 +101,8 @@ func (s *selection) planPresence(ctx context.Context) (*exec.Node, error) {
 
 // presencePage returns one page of a vgroup's rows of presenceTable.
 func presencePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
-	env.Precision = sql.Millisecond
-	leaf, err := plan.Leaf(r.Fragment, route.GroupsOfRows, env, route.Schema{Columns: []sql.Column{presenceTime}})
+	env.Precision = col.Millisecond
+	leaf, err := plan.Leaf(r.Fragment, route.GroupsOfRows, env, route.Schema{Columns: []col.Column{presenceTime}})
 	if err != nil {
 		return nil, err
 	}

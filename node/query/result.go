@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
@@ -21,10 +21,10 @@ import (
 type Result struct {
 	// Columns holds the current page, with Rows values in each column. It is nil for a
 	// statement that returns no result set.
-	Columns []sql.Values
+	Columns []col.Values
 	Rows    int
 	// Precision is the unit of every TIMESTAMP column.
-	Precision sql.Precision
+	Precision col.Precision
 	// Affected is the number of rows that an INSERT wrote or a DELETE removed. It is zero for
 	// other statements.
 	Affected int64

@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -93,7 +95,7 @@ func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string
 	q := &runningQuery{
 		registry:  r,
 		session:   s,
-		text:      sql.Truncate(text, show.MaxSQLBytes),
+		text:      printable.Truncate(text, show.MaxSQLBytes),
 		textBytes: len(text),
 		started:   time.Now(),
 		share:     share,
@@ -193,9 +195,9 @@ type queriesRequest struct {
 	Kill string // if set, only the query with this ID is selected, and it is cancelled
 }
 
-var queryColumns = []sql.Column{
+var queryColumns = []col.Column{
 	varchar("kill_id", 40), varchar("user", 24), varchar("client", 64), varchar("db", sql.MaxDatabaseName),
-	column("create_time", sql.TypeTimestamp),
+	column("create_time", col.TypeTimestamp),
 	bigint("exec_usec"), bigint("rows_read"), bigint("memory_bytes"), varchar("sql", show.MaxSQLBytes),
 }
 
@@ -218,7 +220,7 @@ func (r *queryRegistry) serve(request queriesRequest) *route.Part {
 		if request.Kill != "" {
 			q.cancel(errKilled)
 		}
-		var held sql.Value
+		var held col.Value
 		if q.share != nil {
 			held = integer(q.share.Held())
 		}

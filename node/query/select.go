@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -186,7 +187,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 	for _, name := range names {
 		t := tables[name]
 		if t == nil {
-			var precision sql.Precision
+			var precision col.Precision
 			cpu.Release(ctx)
 			if t, precision, err = s.lookUp(ctx, name); err != nil {
 				return nil, withReadingView(err, selectOf(s.parsed), name)
@@ -195,7 +196,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 				return nil, sql.Unsupported("a query of databases with different precisions")
 			}
 			tables[name], s.env.Precision = t, precision
-			s.env.Memory.Charge(alloc.Size[sql.Column](len(t.Columns) + len(t.Tags)))
+			s.env.Memory.Charge(alloc.Size[col.Column](len(t.Columns) + len(t.Tags)))
 		}
 	}
 
@@ -224,7 +225,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 }
 
 // lookUp returns a table of the query, and the precision of its timestamps.
-func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table, sql.Precision, error) {
+func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table, col.Precision, error) {
 	if _, isPattern := s.matches[name]; isPattern {
 		return s.lookUpPattern(ctx, name)
 	}
@@ -232,7 +233,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	name.Database = s.session.DatabaseOf(name)
 	if name.Database == sql.InformationSchema {
 		t, err := s.systemTable(ctx, name)
-		return t, sql.Millisecond, err
+		return t, col.Millisecond, err
 	}
 	if name.Database == "performance_schema" {
 		return nil, 0, sql.UnsupportedWord("database "+name.Database, name.Name)
@@ -302,7 +303,7 @@ func (s *selection) fetchSchema(ctx context.Context, db meta.Database, g id.Grou
 			columns = max(columns, len(local.All()))
 		}
 	}
-	response.Charge(alloc.Size[sql.Values](columns) + alloc.Size[sql.Column](2*columns))
+	response.Charge(alloc.Size[col.Values](columns) + alloc.Size[col.Column](2*columns))
 	cpu.Release(ctx)
 	return s.router.FetchSchema(ctx, db, g, table)
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -90,9 +91,9 @@ func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, 
 }
 
 func (e *Engine) showUsers(s access.Session) *Result {
-	t := route.NewPart(varchar("name", 24), column("super", sql.TypeTinyInt), column("enable", sql.TypeTinyInt),
-		column("sysinfo", sql.TypeTinyInt), column("createdb", sql.TypeTinyInt), column("create_time", sql.TypeTimestamp),
-		column("importusers", sql.TypeTinyInt))
+	t := route.NewPart(varchar("name", 24), column("super", col.TypeTinyInt), column("enable", col.TypeTinyInt),
+		column("sysinfo", col.TypeTinyInt), column("createdb", col.TypeTinyInt), column("create_time", col.TypeTimestamp),
+		column("importusers", col.TypeTinyInt))
 	for _, u := range e.visibleUsers(s) {
 		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB),
 			timeOrNull(u.Created), zeroOrOne(u.ImportUsers))
@@ -100,7 +101,7 @@ func (e *Engine) showUsers(s access.Session) *Result {
 	return ResultOf(t)
 }
 
-var variableColumns = []sql.Column{varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256)}
+var variableColumns = []col.Column{varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256)}
 
 func (e *Engine) showClusterVariables() *Result {
 	t := route.NewPart(append(slices.Clone(variableColumns), varchar("source", 256))...)
@@ -144,14 +145,14 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 		}
 	})
 
-	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, variableColumns...)...)
+	t := route.NewPart(append([]col.Column{column("dnode_id", col.TypeInt)}, variableColumns...)...)
 	for i, p := range parts {
 		if errs[i] != nil {
 			e.log.Debug("listing the settings of another host failed", "dnode", hosts[i].ID, "err", errs[i])
 			continue
 		}
 		for _, row := range p.AllRows() {
-			t.AddRow(append([]sql.Value{integer(int64(hosts[i].ID))}, row...)...)
+			t.AddRow(append([]col.Value{integer(int64(hosts[i].ID))}, row...)...)
 		}
 	}
 
@@ -230,7 +231,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	if q.Kind == sql.ShowStables {
 		title = "stable_name"
 	}
-	columns := []sql.Column{varchar(title, catalog.MaxNameBytes), varchar("of", catalog.MaxNameBytes)}
+	columns := []col.Column{varchar(title, catalog.MaxNameBytes), varchar("of", catalog.MaxNameBytes)}
 	t := &route.Part{Columns: exec.NewBatch(alloc.From(ctx, share), columns).Columns}
 	add := func(name, stable string) {
 		if cpu.Yield(ctx) != nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -36,7 +36,7 @@ func TestShowDiskUsage(t *testing.T) {
 		var cells []string
 		for _, c := range r.Columns {
 			cell := "NULL"
-			if v := c.Value(i); v != (sql.Value{}) {
+			if v := c.Value(i); v != (col.Value{}) {
 				cell = cmp.Or(v.Text, fmt.Sprint(cmp.Or(v.Float, float64(v.Int))))
 			}
 			cells = append(cells, cell)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -37,7 +38,7 @@ func (e *Engine) describe(ctx context.Context, c Call, q *sql.Describe) (*Result
 		return nil, err
 	}
 
-	t := route.NewPart(varchar("field", sql.MaxName), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
+	t := route.NewPart(varchar("field", sql.MaxName), varchar("type", 20), column("length", col.TypeInt), varchar("note", 12))
 	for _, c := range schema.Columns {
 		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))
 	}
@@ -49,7 +50,7 @@ func (e *Engine) describe(ctx context.Context, c Call, q *sql.Describe) (*Result
 
 // TableSchema returns the schema of a table and the precision of its database. It requires the same
 // right as DESCRIBE.
-func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.TableName) (schema route.Schema, p sql.Precision, err error) {
+func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.TableName) (schema route.Schema, p col.Precision, err error) {
 	ctx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	q := &sql.Describe{Table: name}
@@ -79,7 +80,7 @@ func (e *Engine) checkExists(ctx context.Context, s access.Session, q *sql.NoOp)
 		_, err = e.router.Database(ctx, q.Object.Database)
 	}
 
-	hasTag := slices.ContainsFunc(schema.Tags, func(c sql.Column) bool { return c.Name == q.Tag })
+	hasTag := slices.ContainsFunc(schema.Tags, func(c col.Column) bool { return c.Name == q.Tag })
 	if err == nil && q.Tag != "" && !hasTag {
 		return sql.UnsupportedUse("an index on "+q.Tag, "only tags have an index, and "+q.Object.String()+" has no such tag")
 	}
@@ -151,7 +152,7 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
 
 // createStatement returns the CREATE statement for a table, formatted as TDengine tools expect.
 func createStatement(src *source) string {
-	declared := func(columns []sql.Column) string {
+	declared := func(columns []col.Column) string {
 		var list []string
 		for _, c := range columns {
 			list = append(list, "`"+c.Name+"` "+c.Declaration())
@@ -168,7 +169,7 @@ func createStatement(src *source) string {
 	for i, tag := range src.Schema.Tags() {
 		v := src.Schema.Tag(src.Table, i)
 		value := tagText(v)
-		if v.Type.Storage() == sql.StoreBytes {
+		if v.Type.Storage() == col.StoreBytes {
 			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
 		}
 		names, values = append(names, "`"+tag.Name+"`"), append(values, value)
@@ -178,11 +179,11 @@ func createStatement(src *source) string {
 }
 
 // tagText formats v as an SQL literal without quotes.
-func tagText(v sql.Value) string {
+func tagText(v col.Value) string {
 	switch {
 	case v.Type.Binary():
 		return fmt.Sprintf(`\x%x`, v.Text)
-	case v.Type.Storage() == sql.StoreBytes:
+	case v.Type.Storage() == col.StoreBytes:
 		return v.Text
 	}
 	return v.SQL()

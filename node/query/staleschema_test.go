@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -271,7 +271,7 @@ func lines(r *Result) string {
 		var cells []string
 		for i := range r.Columns {
 			switch v := r.Columns[i].Value(row); v.Type.Storage() {
-			case sql.StoreBytes:
+			case col.StoreBytes:
 				cells = append(cells, v.Text)
 			default:
 				cells = append(cells, fmt.Sprint(v.Int))

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -131,7 +131,7 @@ func TestRetryAcrossSplit(t *testing.T) {
 // The vgroup is sealed between two tables of one statement, and the response is then lost.
 func TestPartialStatementIsForwardedToSuccessor(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
-	half := op.CreateChild{Name: "u", Using: op.Using{Stable: "st", Tags: make([]sql.Value, 1)}}
+	half := op.CreateChild{Name: "u", Using: op.Using{Stable: "st", Tags: make([]col.Value, 1)}}
 	if _, err := h.groups[2].v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 9, Seq: 1}, Op: half}); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -29,9 +30,9 @@ import (
 // by the WHERE clause and return pages; the host that received the statement filters by
 // the user's permissions.
 type systemTable struct {
-	columns []sql.Column
+	columns []col.Column
 	right   sql.Right                                    // required on the table that a row describes
-	rows    func(t catalogEntry, add func(...sql.Value)) // nil if the vgroups have no rows of the table
+	rows    func(t catalogEntry, add func(...col.Value)) // nil if the vgroups have no rows of the table
 }
 
 // catalogEntry is a table or super table with its database and vgroup.
@@ -39,7 +40,7 @@ type catalogEntry struct {
 	*source
 	database string
 	group    id.Group
-	columns  []sql.Column // those that ins_columns lists
+	columns  []col.Column // those that ins_columns lists
 }
 
 var (
@@ -50,78 +51,78 @@ var (
 	functionName = varchar("name", sql.MaxName)
 	databaseName = varchar("db_name", sql.MaxDatabaseName)
 	tableComment = varchar("table_comment", 1024) // always NULL, because COMMENT is not stored
-	createTime   = column("create_time", sql.TypeTimestamp)
+	createTime   = column("create_time", col.TypeTimestamp)
 )
 
 // The columns of ins_columns.
 var (
-	aboutTable  = []sql.Column{tableName, databaseName, varchar("table_type", 21)}
-	aboutColumn = []sql.Column{varchar("col_name", sql.MaxName), varchar("col_type", 32), column("col_length", sql.TypeInt)}
+	aboutTable  = []col.Column{tableName, databaseName, varchar("table_type", 21)}
+	aboutColumn = []col.Column{varchar("col_name", sql.MaxName), varchar("col_type", 32), column("col_length", col.TypeInt)}
 )
 
 var systemTables = map[string]systemTable{
-	"ins_stables": {[]sql.Column{
-		stableName, databaseName, createTime, column("columns", sql.TypeInt), column("tags", sql.TypeInt),
+	"ins_stables": {[]col.Column{
+		stableName, databaseName, createTime, column("columns", col.TypeInt), column("tags", col.TypeInt),
 	}, sql.RightDescribe, listStable},
-	"ins_tables": {[]sql.Column{
-		tableName, databaseName, createTime, column("columns", sql.TypeInt), stableName, column("vgroup_id", sql.TypeInt),
-		column("ttl", sql.TypeInt), tableComment, varchar("type", 21),
+	"ins_tables": {[]col.Column{
+		tableName, databaseName, createTime, column("columns", col.TypeInt), stableName, column("vgroup_id", col.TypeInt),
+		column("ttl", col.TypeInt), tableComment, varchar("type", 21),
 	}, sql.RightDescribe, listTable},
 	"ins_columns": {slices.Concat(aboutTable, aboutColumn), sql.RightDescribe, listColumns},
-	"ins_tags": {[]sql.Column{
+	"ins_tags": {[]col.Column{
 		tableName, databaseName, stableName, varchar("tag_name", sql.MaxName), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
-	"ins_views": {columns: []sql.Column{ // see viewTable
+	"ins_views": {columns: []col.Column{ // see viewTable
 		viewName, databaseName, createTime, varchar("query_sql", sql.MaxViewBytes), varchar("owner", 24),
 	}},
 	// There are no topics, user-defined functions or named indexes, but drivers and applications ask for them.
-	"ins_topics": {columns: []sql.Column{topicName, databaseName, createTime, varchar("sql", 2048)}},
-	"ins_functions": {columns: []sql.Column{
-		functionName, varchar("comment", 4095), column("aggregate", sql.TypeInt), varchar("output_type", 31), createTime,
-		column("code_len", sql.TypeInt), column("bufsize", sql.TypeInt), varchar("func_language", 31),
+	"ins_topics": {columns: []col.Column{topicName, databaseName, createTime, varchar("sql", 2048)}},
+	"ins_functions": {columns: []col.Column{
+		functionName, varchar("comment", 4095), column("aggregate", col.TypeInt), varchar("output_type", 31), createTime,
+		column("code_len", col.TypeInt), column("bufsize", col.TypeInt), varchar("func_language", 31),
 	}},
-	"ins_indexes": {columns: []sql.Column{
-		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt),
+	"ins_indexes": {columns: []col.Column{
+		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", col.TypeInt),
 		createTime, varchar("column_name", sql.MaxName),
 	}},
 }
 
 // nullColumns are further columns of TDengine, for properties that are not stored. The coordinator
 // appends them, so they are not part of a page.
-var nullColumns = map[string][]sql.Column{
+var nullColumns = map[string][]col.Column{
 	"ins_stables": {
-		column("last_update", sql.TypeTimestamp), tableComment,
+		column("last_update", col.TypeTimestamp), tableComment,
 		varchar("watermark", 64), varchar("max_delay", 64), varchar("rollup", 128),
 	},
-	"ins_columns": {column("col_precision", sql.TypeInt), column("col_scale", sql.TypeInt), column("col_nullable", sql.TypeInt)},
+	"ins_columns": {column("col_precision", col.TypeInt), column("col_scale", col.TypeInt), column("col_nullable", col.TypeInt)},
 }
 
 // kind returns the table type and the name of the super table, or NULL if there is none.
-func (t catalogEntry) kind() (kind, superTable sql.Value) {
+func (t catalogEntry) kind() (kind, superTable col.Value) {
 	switch {
 	case t.Table == nil:
-		return text("SUPER_TABLE"), sql.Value{}
+		return text("SUPER_TABLE"), col.Value{}
 	case t.Stable == nil:
-		return text("NORMAL_TABLE"), sql.Value{}
+		return text("NORMAL_TABLE"), col.Value{}
 	}
 	return text("CHILD_TABLE"), text(t.Stable.Name)
 }
 
-func listStable(t catalogEntry, add func(...sql.Value)) {
+func listStable(t catalogEntry, add func(...col.Value)) {
 	if t.Table == nil {
 		add(text(t.Name), text(t.database), timeOrNull(t.Stable.Created),
 			integer(int64(len(t.Schema.All()))), integer(int64(len(t.Schema.Tags()))))
 	}
 }
 
-func listTable(t catalogEntry, add func(...sql.Value)) {
+func listTable(t catalogEntry, add func(...col.Value)) {
 	if kind, superTable := t.kind(); t.Table != nil {
 		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))),
-			superTable, integer(int64(t.group)), integer(int64(t.Table.TTL.Days)), sql.Value{}, kind)
+			superTable, integer(int64(t.group)), integer(int64(t.Table.TTL.Days)), col.Value{}, kind)
 	}
 }
 
-func listColumns(t catalogEntry, add func(...sql.Value)) {
+func listColumns(t catalogEntry, add func(...col.Value)) {
 	kind, _ := t.kind()
 	for _, c := range t.columns {
 		name, declaration, length := describeColumn(c)
@@ -130,7 +131,7 @@ func listColumns(t catalogEntry, add func(...sql.Value)) {
 }
 
 // describeColumn returns the values of aboutColumn.
-func describeColumn(c sql.Column) (name, declaration, length sql.Value) {
+func describeColumn(c col.Column) (name, declaration, length col.Value) {
 	return text(c.Name), text(c.Declaration()), integer(int64(storedLength(c)))
 }
 
@@ -143,7 +144,7 @@ func selectColumns(ctx context.Context, env *expr.Env, entries []catalogEntry, w
 		tables.AddRow(text(t.Name), text(t.database), kind)
 	}
 	rows, err := matchingRows(ctx, env, tables, where)
-	bySchema := map[*catalog.Schema][]sql.Column{}
+	bySchema := map[*catalog.Schema][]col.Column{}
 	for i := 0; i < len(rows) && err == nil; i++ {
 		t := &entries[rows[i]]
 		if _, known := bySchema[t.Schema]; !known {
@@ -155,7 +156,7 @@ func selectColumns(ctx context.Context, env *expr.Env, entries []catalogEntry, w
 }
 
 // matchingColumns returns the columns of s that may meet a condition on ins_columns.
-func matchingColumns(ctx context.Context, env *expr.Env, s *catalog.Schema, where sql.Expr) (columns []sql.Column, _ error) {
+func matchingColumns(ctx context.Context, env *expr.Env, s *catalog.Schema, where sql.Expr) (columns []col.Column, _ error) {
 	if where == nil || !s.HasManyColumns() {
 		return s.All(), nil
 	}
@@ -179,7 +180,7 @@ func matchingRows(ctx context.Context, env *expr.Env, p *route.Part, where sql.E
 	scratch.Memory = env.Memory.Fork(ctx)
 	defer scratch.Memory.Release()
 	scratch.Memory.Charge(int64(p.Bytes()))
-	numbers := sql.Values{Column: column("", sql.TypeBigInt), Ints: alloc.Make[int64](scratch.Memory, p.Rows)}
+	numbers := col.Values{Column: column("", col.TypeBigInt), Ints: alloc.Make[int64](scratch.Memory, p.Rows)}
 	for row := range numbers.Ints {
 		numbers.Ints[row] = int64(row)
 	}
@@ -192,24 +193,24 @@ func matchingRows(ctx context.Context, env *expr.Env, p *route.Part, where sql.E
 
 // storedLength returns the bytes that TDengine stores for a value of c, including a length of two bytes
 // if that varies. The JDBC driver derives the declared length from it.
-func storedLength(c sql.Column) int {
-	if c.Type == sql.TypeNChar {
+func storedLength(c col.Column) int {
+	if c.Type == col.TypeNChar {
 		return 4*c.Length + 2
 	}
 	return cmp.Or(c.Type.Width(), c.Length+2)
 }
 
-func listTags(t catalogEntry, add func(...sql.Value)) {
+func listTags(t catalogEntry, add func(...col.Value)) {
 	if t.Table == nil {
 		return
 	}
 	for i, tag := range t.Schema.Tags() {
 		v := t.Schema.Tag(t.Table, i)
 		switch v.Type {
-		case sql.TypeNull:
-		case sql.TypeFloat: // TDengine prints these numbers of decimals
+		case col.TypeNull:
+		case col.TypeFloat: // TDengine prints these numbers of decimals
 			v = text(strconv.FormatFloat(v.Float, 'f', 5, 64))
-		case sql.TypeDouble:
+		case col.TypeDouble:
 			v = text(strconv.FormatFloat(v.Float, 'f', 9, 64))
 		default:
 			v = text(tagText(v))
@@ -244,7 +245,7 @@ func sourcesFrom(v *vnode.Vnode, name string) iter.Seq[*source] {
 
 // pageColumns returns the columns of a page. The last one holds the name of the super table, for the
 // permission check.
-func (t systemTable) pageColumns() []sql.Column {
+func (t systemTable) pageColumns() []col.Column {
 	return append(slices.Clone(t.columns), varchar("", catalog.MaxNameBytes))
 }
 
@@ -284,7 +285,7 @@ func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *e
 			break
 		}
 		_, superTable := t.kind()
-		system.rows(t, func(values ...sql.Value) { all.AddRow(append(values, superTable)...) })
+		system.rows(t, func(values ...col.Value) { all.AddRow(append(values, superTable)...) })
 	}
 
 	found, err := filterPart(ctx, m, env, all, r.Fragment.Where)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -251,17 +252,17 @@ func (d *vgroupDDL) drop(ctx context.Context, q *sql.DropTable) (*route.Part, er
 		switch {
 		case !d.owns(t.Table): // another vgroup handles it
 		case d.v.Stable(name) != nil:
-			found.AddRow(text(name), sql.Bool(true))
+			found.AddRow(text(name), col.Bool(true))
 		case d.v.Table(name) != nil:
 			op := op.Trash{Name: name, IfExists: true, Grace: catalog.Grace(d.r.Grace)}
 			if err := d.write(ctx, op, i); err != nil {
 				return nil, err
 			}
-			found.AddRow(text(name), sql.Bool(false))
+			found.AddRow(text(name), col.Bool(false))
 		default:
 			// The table is missing. It counts as found if an earlier attempt of this request dropped it.
 			if _, changed := d.earlierAttempt(i); changed {
-				found.AddRow(text(name), sql.Bool(false))
+				found.AddRow(text(name), col.Bool(false))
 			}
 		}
 	}
@@ -270,7 +271,7 @@ func (d *vgroupDDL) drop(ctx context.Context, q *sql.DropTable) (*route.Part, er
 
 // newFoundPart returns an empty response to DROP TABLE, which gets a row for each table found.
 func newFoundPart() *route.Part {
-	return route.NewPart(varchar("name", catalog.MaxNameBytes), column("super", sql.TypeBool))
+	return route.NewPart(varchar("name", catalog.MaxNameBytes), column("super", col.TypeBool))
 }
 
 // foundIn returns the tables that the vgroups found, and which of them are super tables.
@@ -410,7 +411,7 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *vgroupDDL) (*route.
 			successors = append(successors, g)
 		}
 		if changed {
-			found.AddRow(text(t.Name), sql.Bool(false))
+			found.AddRow(text(t.Name), col.Bool(false))
 		}
 		return !applied
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -195,7 +196,7 @@ func (t *Task) Select(ctx context.Context, q *sql.Select, hint *route.TagHint, v
 func (t *Task) SelectFrom(ctx context.Context, q *sql.Select, rows *exec.Batch, visit exec.Emit) error {
 	env := &expr.Env{
 		Time:      sql.TimeContext{Zone: time.UTC},
-		Precision: sql.Nanosecond,
+		Precision: col.Nanosecond,
 		Cancelled: exec.CancelCheck(ctx),
 		Memory:    t.Memory.Fork(ctx),
 	}

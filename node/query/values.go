@@ -3,35 +3,35 @@ package query
 import (
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file has shorthands for the values and columns of results that are built row by row, such as
-// those of SHOW. The zero sql.Value is NULL.
+// those of SHOW. The zero col.Value is NULL.
 
 // text returns a VARCHAR value.
-func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+func text(s string) col.Value { return col.Value{Type: col.TypeVarchar, Text: s} }
 
-func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+func integer(n int64) col.Value { return col.Value{Type: col.TypeBigInt, Int: n} }
 
-func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
+func timestampValue(ts int64) col.Value { return col.Value{Type: col.TypeTimestamp, Int: ts} }
 
 // timeOrNull returns t as a TIMESTAMP in milliseconds, or NULL for the zero time.
-func timeOrNull(t time.Time) sql.Value {
+func timeOrNull(t time.Time) col.Value {
 	if t.IsZero() {
-		return sql.Value{}
+		return col.Value{}
 	}
-	return timestampValue(sql.Millisecond.Of(t))
+	return timestampValue(col.Millisecond.Of(t))
 }
 
-func zeroOrOne(b bool) sql.Value { return integer(sql.Bool(b).Int) }
+func zeroOrOne(b bool) col.Value { return integer(col.Bool(b).Int) }
 
-func varchar(name string, length int) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+func varchar(name string, length int) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: length}
 }
 
-func column(name string, t sql.Type) sql.Column {
-	return sql.Column{Name: name, Type: t, Length: t.Width()}
+func column(name string, t col.Type) col.Column {
+	return col.Column{Name: name, Type: t, Length: t.Width()}
 }
 
-func bigint(name string) sql.Column { return column(name, sql.TypeBigInt) }
+func bigint(name string) col.Column { return column(name, col.TypeBigInt) }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -110,7 +111,7 @@ func (e *Engine) isView(ctx context.Context, s access.Session, name sql.TableNam
 type planOnly struct{ *sql.Select }
 
 // columnsOf plans an authorized query, and returns its columns.
-func (e *Engine) columnsOf(ctx context.Context, c Call, q *sql.Select) ([]sql.Column, error) {
+func (e *Engine) columnsOf(ctx context.Context, c Call, q *sql.Select) ([]col.Column, error) {
 	result, err := e.runQuery(ctx, planOnly{q}, c)
 	if err != nil {
 		return nil, err
@@ -209,7 +210,7 @@ func (s *selection) viewTable() *plan.Table {
 	p := route.NewPart(columns...)
 	for _, db := range s.lister.Databases(s.session) {
 		for _, view := range db.Views {
-			var query sql.Value
+			var query col.Value
 			if u.MayRead(db.Name, view.Name, "") {
 				query = text(string(view.Query))
 			}

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -24,13 +24,13 @@ import (
 
 const meters = "CREATE STABLE m (ts TIMESTAMP, v INT, s VARCHAR(3), f FLOAT) TAGS (k INT, site NCHAR(3))"
 
-func intValue(n int64) sql.Value { return sql.Value{Type: sql.TypeInt, Int: n} }
+func intValue(n int64) col.Value { return col.Value{Type: col.TypeInt, Int: n} }
 
 // meterRow returns one row for a child of m, with n as both its value v and its tag k.
 func meterRow(table string, n int64) ingest.TableRows {
 	return ingest.TableRows{
-		Table: table, SuperTable: "m", TagNames: []string{"k"}, TagValues: []sql.Value{intValue(n)},
-		Columns: []string{"ts", "v"}, Values: []sql.Value{timestampValue(start), intValue(n)},
+		Table: table, SuperTable: "m", TagNames: []string{"k"}, TagValues: []col.Value{intValue(n)},
+		Columns: []string{"ts", "v"}, Values: []col.Value{timestampValue(start), intValue(n)},
 	}
 }
 
@@ -46,7 +46,7 @@ func TestWriteCreatesChildTables(t *testing.T) {
 		if forwarded {
 			coordinator = newTestHost(t, leader)
 		}
-		plain := ingest.TableRows{Table: "p", Values: []sql.Value{timestampValue(start + 1), text(`'\x`), timestampValue(start), {}}}
+		plain := ingest.TableRows{Table: "p", Values: []col.Value{timestampValue(start + 1), text(`'\x`), timestampValue(start), {}}}
 		if n, err := coordinator.write("root", meterRow("t", 1), plain, meterRow("w", 2)); n != 4 || err != nil {
 			t.Fatalf("forwarded=%v: got %d rows, %v, want 4", forwarded, n, err)
 		}
@@ -91,10 +91,10 @@ func TestWriteChecksRights(t *testing.T) {
 // Bad input gets the code of the equivalent INSERT, and valid rows for another vgroup are not stored.
 func TestWriteRejectsBadInput(t *testing.T) {
 	type rows = ingest.TableRows
-	cell := func(name string, v sql.Value) func(*rows) {
+	cell := func(name string, v col.Value) func(*rows) {
 		return func(r *rows) { r.Columns[1], r.Values[1] = name, v }
 	}
-	tag := func(name string, v sql.Value) func(*rows) {
+	tag := func(name string, v col.Value) func(*rows) {
 		return func(r *rows) { r.TagNames, r.TagValues = append(r.TagNames, name), append(r.TagValues, v) }
 	}
 	leader := newTestHost(t, nil)
@@ -107,18 +107,18 @@ func TestWriteRejectsBadInput(t *testing.T) {
 	}{
 		{using + "(ts, v) VALUES (NOW, 4294967296)", cell("v", intValue(1<<32))},
 		{using + "(ts, v) VALUES (NOW, 'x')", cell("v", text("x"))},
-		{using + "(ts, v) VALUES (NOW, TRUE)", cell("v", sql.Value{Type: 200})},
+		{using + "(ts, v) VALUES (NOW, TRUE)", cell("v", col.Value{Type: 200})},
 		{using + "(ts, s) VALUES (NOW, 'long')", cell("s", text("long"))},
-		{using + "(ts, f) VALUES (NOW, 'NaN')", cell("f", sql.Value{Type: sql.TypeFloat, Float: math.NaN()})},
-		{using + "(ts, f) VALUES (NOW, 1e300)", cell("f", sql.Value{Type: sql.TypeFloat, Float: 1e300})},
+		{using + "(ts, f) VALUES (NOW, 'NaN')", cell("f", col.Value{Type: col.TypeFloat, Float: math.NaN()})},
+		{using + "(ts, f) VALUES (NOW, 1e300)", cell("f", col.Value{Type: col.TypeFloat, Float: 1e300})},
 		{using + "(ts, x) VALUES (NOW, 1)", cell("x", intValue(1))},
 		{using + "(ts, ts) VALUES (NOW, 1)", cell("ts", timestampValue(1))},
 		{using + "(ts, s) VALUES (NOW, '" + strings.Repeat("x", 1<<20) + "')", cell("s", text(strings.Repeat("x", 1<<20)))},
-		{using + "(ts, v) VALUES (NULL, 1)", func(r *rows) { r.Values[0] = sql.Value{} }},
+		{using + "(ts, v) VALUES (NULL, 1)", func(r *rows) { r.Values[0] = col.Value{} }},
 		{using + "(ts, v) VALUES (NOW)", func(r *rows) { r.Values = r.Values[:1] }},
 		{using + "(ts, v) VALUES (NOW)", func(r *rows) { r.Values = nil }},
 		{using + "(v) VALUES (1)", func(r *rows) { r.Columns, r.Values = r.Columns[1:], r.Values[1:] }},
-		{"w USING m (site) TAGS ('\xff')" + values, tag("site", sql.Value{Type: sql.TypeNChar, Text: "\xff"})},
+		{"w USING m (site) TAGS ('\xff')" + values, tag("site", col.Value{Type: col.TypeNChar, Text: "\xff"})},
 		{"w USING m (x) TAGS (1)" + values, tag("x", intValue(1))},
 		{"w USING m (k, k) TAGS (1, 1)" + values, tag("k", intValue(1))},
 		{"w USING m TAGS (1)" + values, func(r *rows) { r.TagValues = nil }},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -29,7 +30,7 @@ func writerOf(view *meta.View, stable sql.TableName) (writer meta.Rollup, found 
 }
 
 // weigh applies weights.go to l, if its source is a summary. stored has the columns of the target, or is nil.
-func (t *target) weigh(ctx context.Context, l *layout, source, tags, stored []sql.Column) error {
+func (t *target) weigh(ctx context.Context, l *layout, source, tags, stored []col.Column) error {
 	if !fit.IsSummary(source) || !t.computesAvg() {
 		return nil
 	}
@@ -56,7 +57,7 @@ func (t *target) weigh(ctx context.Context, l *layout, source, tags, stored []sq
 // omits reports whether d skips a super table with these columns, for which it has failed with err. Otherwise CREATE STREAM
 // or a pipe could stop a rollup of db.*, by adding a summary that lacks its functions or columns. A database that has only
 // the results of another db.* is a chain, whose failure is real. hasRawRows says that some super table is no summary.
-func (d *definition) omits(view *meta.View, stable string, columns []sql.Column, hasRawRows bool, err error) bool {
+func (d *definition) omits(view *meta.View, stable string, columns []col.Column, hasRawRows bool, err error) bool {
 	code := outcome.Coded(err).Code
 	if !d.wildcard || !fit.IsSummary(columns) || code != errcode.Invalid && code != errcode.ColumnName {
 		return false

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -38,15 +39,15 @@ type layout struct {
 	*definition
 	named  []column // one for each of Query.Items
 	fields []field
-	types  map[string]sql.Type // of the columns of the source, without the timestamp
+	types  map[string]col.Type // of the columns of the source, without the timestamp
 
 	starCalls []string // definition.functions, and LAST if HELD_AVG(*) needs it
 	holdLimit int64    // the result of longestHold
 }
 
 // newLayout returns the layout for the columns and tags of a source. names has the name of each of d.Query.Items.
-func newLayout(d *definition, source, tags []sql.Column, names []string) (*layout, error) {
-	l := &layout{definition: d, types: map[string]sql.Type{}, starCalls: d.functions, holdLimit: d.longestHold(source, tags)}
+func newLayout(d *definition, source, tags []col.Column, names []string) (*layout, error) {
+	l := &layout{definition: d, types: map[string]col.Type{}, starCalls: d.functions, holdLimit: d.longestHold(source, tags)}
 	for _, c := range source[1:] {
 		l.types[c.Name] = c.Type
 	}
@@ -72,7 +73,7 @@ func newLayout(d *definition, source, tags []sql.Column, names []string) (*layou
 }
 
 // exists reports whether the source has a column of this name, other than its timestamp.
-func (l *layout) exists(name string) bool { return l.types[name] != sql.TypeNull }
+func (l *layout) exists(name string) bool { return l.types[name] != col.TypeNull }
 
 // A fieldKind decides which functions apply to a field, and what their results are called.
 type fieldKind int
@@ -83,11 +84,11 @@ const (
 	otherField
 )
 
-func kindOf(t sql.Type) fieldKind {
+func kindOf(t col.Type) fieldKind {
 	switch {
-	case t.Numeric() || t == sql.TypeDecimal:
+	case t.Numeric() || t == col.TypeDecimal:
 		return numberField
-	case t == sql.TypeBool:
+	case t == col.TypeBool:
 		return booleanField
 	}
 	return otherField
@@ -120,10 +121,10 @@ func (l *layout) outputsOf(name string, kind fieldKind) (outputs []output) {
 
 // addRawFields adds a field for each column of a source that is not a summary. meanOf returns the call
 // for the mean of a column.
-func (l *layout) addRawFields(source []sql.Column, meanOf func(sql.Column) sql.Expr) {
+func (l *layout) addRawFields(source []col.Column, meanOf func(col.Column) sql.Expr) {
 	for _, c := range source {
 		// Remote write stores the bits of a NaN in this column. They are no measurement.
-		holdsNaN := strings.HasPrefix(l.source.Name, fit.MetricsTable) && c.Name == "bits" && c.Type == sql.TypeUBigInt
+		holdsNaN := strings.HasPrefix(l.source.Name, fit.MetricsTable) && c.Name == "bits" && c.Type == col.TypeUBigInt
 		if holdsNaN {
 			continue
 		}
@@ -140,20 +141,20 @@ func (l *layout) addRawFields(source []sql.Column, meanOf func(sql.Column) sql.E
 	}
 }
 
-func averageOf(c sql.Column) sql.Expr {
-	if c.Type == sql.TypeBool {
-		return call("avg", &sql.Call{Name: "cast", Args: []sql.Expr{ref(c.Name)}, Type: fixed("", sql.TypeInt)})
+func averageOf(c col.Column) sql.Expr {
+	if c.Type == col.TypeBool {
+		return call("avg", &sql.Call{Name: "cast", Args: []sql.Expr{ref(c.Name)}, Type: fixed("", col.TypeInt)})
 	}
 	return call("avg", ref(c.Name))
 }
 
-func (l *layout) heldAverageOf(c sql.Column) sql.Expr {
+func (l *layout) heldAverageOf(c col.Column) sql.Expr {
 	return &sql.Call{Name: l.heldStar.Name, Args: append([]sql.Expr{ref(c.Name)}, l.heldStar.Args[1:]...)}
 }
 
 // addSummarizedFields adds the fields of a source that another stream writes. Each function reads its own
 // result: the maximum of a day is that of the hours' maximums.
-func (l *layout) addSummarizedFields(source []sql.Column) error {
+func (l *layout) addSummarizedFields(source []col.Column) error {
 	covered := map[string]bool{} // the columns of the fields so far
 	for _, c := range source {
 		name := summarizedField(c.Name)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -27,7 +28,7 @@ type definition struct {
 	*sql.CreateStream
 	grid
 	source       sql.TableName
-	precision    sql.Precision
+	precision    col.Precision
 	session      access.Session // of the owner
 	interpolated []interpolation
 	columns      []string // the names that the query uses
@@ -52,7 +53,7 @@ var sessionFunctions = []string{"now", "today", "rand", "database", "current_use
 
 // compile checks the parts of q that do not depend on the schemas. q must have qualified tables, an
 // owner and a zone. local is the zone that the name "Local" stands for.
-func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location) (*definition, error) {
+func compile(q *sql.CreateStream, precision col.Precision, local *time.Location) (*definition, error) {
 	zone, err := timezone.Load(q.Zone)
 	if err != nil {
 		return nil, invalid("unknown time zone %.64q: use a name such as Europe/Berlin", q.Zone)
@@ -127,18 +128,18 @@ func (d *definition) separateStars() error {
 
 // holdsFields reports whether the means of the fields of a source are HELD_AVG. HELD_AVG(*) stands for AVG(*)
 // in a summary, whose windows weigh the same, and for remote write, whose series end with their last sample.
-func (d *definition) holdsFields(columns, tags []sql.Column) bool {
+func (d *definition) holdsFields(columns, tags []col.Column) bool {
 	return d.heldStar != nil && !d.readsRemoteWrite(tags) && !fit.IsSummary(columns)
 }
 
 // readsRemoteWrite reports whether a source with these tags has the samples of Prometheus.
-func (d *definition) readsRemoteWrite(tags []sql.Column) bool {
-	hasLabels := len(tags) == 1 && tags[0].Type == sql.TypeJSON
+func (d *definition) readsRemoteWrite(tags []col.Column) bool {
+	hasLabels := len(tags) == 1 && tags[0].Type == col.TypeJSON
 	return hasLabels && strings.HasPrefix(d.source.Name, fit.MetricsTable)
 }
 
 // longestHold returns the longest time for which a value of a source is held, or zero.
-func (d *definition) longestHold(columns, tags []sql.Column) (limit int64) {
+func (d *definition) longestHold(columns, tags []col.Column) (limit int64) {
 	if d.holdsFields(columns, tags) {
 		limit = expr.HoldLimit(d.heldStar, d.precision)
 	}
@@ -207,7 +208,7 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 }
 
 // checkSource refuses a source that the rollup cannot read.
-func (d *definition) checkSource(tags []sql.Column) error {
+func (d *definition) checkSource(tags []col.Column) error {
 	if len(tags) == 0 {
 		return sql.UnsupportedInStream("a source that is not a super table",
 			"select from a super table; WHERE tbname = 'name' picks one table")
@@ -386,8 +387,8 @@ func call(function string, argument sql.Expr) sql.Expr {
 	return &sql.Call{Name: function, Args: []sql.Expr{argument}}
 }
 
-func text(s string) sql.Value   { return sql.Value{Type: sql.TypeVarchar, Text: s} }
-func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+func text(s string) col.Value   { return col.Value{Type: col.TypeVarchar, Text: s} }
+func integer(n int64) col.Value { return col.Value{Type: col.TypeBigInt, Int: n} }
 
 func invalid(format string, args ...any) error {
 	return meta.Errorf(errcode.Invalid, "Invalid parameters: "+format, args...)

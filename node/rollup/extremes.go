@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -25,7 +26,7 @@ const previousHeld = "prev_held"
 type extreme struct {
 	column int
 	sign   float64 // 1 for MAX, -1 for MIN
-	of     sql.Type
+	of     col.Type
 }
 
 // extremesOf returns the columns of p that have MIN or MAX of value.
@@ -74,7 +75,7 @@ func (p *pass) collectWithExtremes(ctx context.Context, m *alloc.Allocator, pr *
 }
 
 // extendExtremes makes the extremes of row include a held value.
-func (h hold) extendExtremes(row []sql.Value, held float64) {
+func (h hold) extendExtremes(row []col.Value, held float64) {
 	for _, e := range h.extremes {
 		own := row[e.column]
 		if own.IsNull() || e.sign*held > e.sign*expr.HeldValue(own) {
@@ -84,15 +85,15 @@ func (h hold) extendExtremes(row []sql.Value, held float64) {
 }
 
 // valueOf returns x with the type of the column. It rounds a maximum up to an integer, and a minimum down.
-func (e extreme) valueOf(x float64) sql.Value {
+func (e extreme) valueOf(x float64) col.Value {
 	whole := e.sign * math.Ceil(e.sign*x)
 	switch e.of {
-	case sql.TypeDouble:
-		return sql.Value{Type: e.of, Float: x}
-	case sql.TypeFloat:
-		return sql.Value{Type: e.of, Float: float64(float32(x))}
-	case sql.TypeUBigInt: // as a float64, the largest integer is rounded out of its range
-		return sql.Value{Type: e.of, Int: int64(uint64(min(whole, math.Nextafter(1<<64, 0))))}
+	case col.TypeDouble:
+		return col.Value{Type: e.of, Float: x}
+	case col.TypeFloat:
+		return col.Value{Type: e.of, Float: float64(float32(x))}
+	case col.TypeUBigInt: // as a float64, the largest integer is rounded out of its range
+		return col.Value{Type: e.of, Int: int64(uint64(min(whole, math.Nextafter(1<<64, 0))))}
 	}
-	return sql.Value{Type: e.of, Int: int64(min(whole, math.Nextafter(1<<63, 0)))}
+	return col.Value{Type: e.of, Int: int64(min(whole, math.Nextafter(1<<63, 0)))}
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -86,7 +87,7 @@ func (c *comparison) continueLostValues(ctx context.Context, span block.Range) e
 }
 
 // hasValue reports whether a row, which may be nil, has a value in a column.
-func hasValue(row []sql.Value, column int) bool { return row != nil && !row[column].IsNull() }
+func hasValue(row []col.Value, column int) bool { return row != nil && !row[column].IsNull() }
 
 // lastOfEach returns a query without items for the results of each table in span.
 func (c *comparison) lastOfEach(tables []string, span block.Range) *sql.Select {
@@ -145,7 +146,7 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 			case w.From < held.Until:
 				row := c.results.row(c.memory, name, w.From, len(c.pr.columns))
 				c.pr.setWindow(row, w)
-				row[h.mean] = sql.Value{Type: sql.TypeDouble, Float: held.Value}
+				row[h.mean] = col.Value{Type: col.TypeDouble, Float: held.Value}
 				h.extendExtremes(row, held.Value)
 			}
 		}
@@ -181,7 +182,7 @@ func (c *comparison) findLostValues(
 		return err
 	}
 
-	stored := make([]sql.Value, len(c.pr.columns))
+	stored := make([]col.Value, len(c.pr.columns))
 	for _, name := range tables {
 		source, exists := c.sourceTable(name)
 		for start, row := range found[c.childName(name)] { // at most one
@@ -237,7 +238,7 @@ func (c *comparison) findBeforeCorrection(
 
 // hasLost reports whether a stored row, which may be nil, has a last value that the rule protects. The source
 // must have no value of h in that window.
-func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored []sql.Value, window block.Range) (bool, error) {
+func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored []col.Value, window block.Range) (bool, error) {
 	if !hasValue(stored, h.last) {
 		return false, nil
 	}
@@ -245,7 +246,7 @@ func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored
 		return true, nil
 	}
 
-	empty := make([]sql.Value, len(stored))
+	empty := make([]col.Value, len(stored))
 	for _, m := range pr.measuresOf(h) {
 		if isLost, err := pr.isLost(ctx, m, empty, stored, window, s); isLost || err != nil {
 			return isLost, err
@@ -256,13 +257,13 @@ func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored
 
 // checkNext compares the held means and their extremes in a window that the pass does not write. If one differs, it adds
 // the window to p.stale. If the window has no value of its own, it also adds the following ones.
-func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored []sql.Value, window block.Range) error {
+func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored []col.Value, window block.Range) error {
 	// A missing row counts as one of NULLs, so that a result that appears or vanishes is a difference.
 	if row == nil {
-		row = make([]sql.Value, len(pr.columns))
+		row = make([]col.Value, len(pr.columns))
 	}
 	if stored == nil {
-		stored = make([]sql.Value, len(pr.columns))
+		stored = make([]col.Value, len(pr.columns))
 	} else if v, err := pr.judge(ctx, row, stored, window, s); v == keepAll || err != nil {
 		return err
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -112,7 +112,7 @@ func (j *job) run(ctx context.Context) {
 
 		var reason string
 		if err != nil {
-			reason = sql.Truncate(err.Error(), maxErrorBytes)
+			reason = printable.Truncate(err.Error(), maxErrorBytes)
 		}
 		// Only the first of a series of failures is logged. SHOW STREAMS has the current error.
 		if err != nil && j.currentStats().Err == "" {
@@ -186,7 +186,7 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 		}
 		skipped = append(skipped, name)
 		if loses && whySkipped == "" {
-			whySkipped = sql.Truncate("it omits the summaries in "+p.err.Error(), maxErrorBytes)
+			whySkipped = printable.Truncate("it omits the summaries in "+p.err.Error(), maxErrorBytes)
 		}
 	}
 	j.updateStats(func(s *stats) { s.skipped, s.Skipped = skipped, whySkipped })

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -89,13 +90,13 @@ func TestProjectionsDivideFields(t *testing.T) {
 func TestBitsOfRemoteWriteAreNoField(t *testing.T) {
 	for _, c := range []struct {
 		stable, column string
-		kind           sql.Type
+		kind           col.Type
 		fields         int
 	}{
-		{"metrics", "bits", sql.TypeUBigInt, 0}, {"m", "bits", sql.TypeUBigInt, 1}, {"metrics", "v", sql.TypeUBigInt, 1}, {"metrics", "bits", sql.TypeBigInt, 1},
+		{"metrics", "bits", col.TypeUBigInt, 0}, {"m", "bits", col.TypeUBigInt, 1}, {"metrics", "v", col.TypeUBigInt, 1}, {"metrics", "bits", col.TypeBigInt, 1},
 	} {
 		d := mustCompile(t, "SUM(*)", "1h", "UTC").forStable(c.stable)
-		l, err := newLayout(d, []sql.Column{fixed("ts", sql.TypeTimestamp), fixed(c.column, c.kind)}, nil, []string{"ts"})
+		l, err := newLayout(d, []col.Column{fixed("ts", col.TypeTimestamp), fixed(c.column, c.kind)}, nil, []string{"ts"})
 		if err != nil || len(l.fields) != c.fields {
 			t.Errorf("%+v: got %+v, %v", c, l, err)
 		}
@@ -105,13 +106,13 @@ func TestBitsOfRemoteWriteAreNoField(t *testing.T) {
 // The time of the previous value must not fall, unless that value was deleted or overwritten.
 func TestRuleForPreviousValue(t *testing.T) {
 	p := projectionOf(t, "TWA(v) x", "v INT")
-	row := func(mean sql.Value, previous, values int64) []sql.Value {
-		return []sql.Value{integer(100), mean, {Type: sql.TypeTimestamp, Int: previous}, integer(200), integer(2), integer(values)}
+	row := func(mean col.Value, previous, values int64) []col.Value {
+		return []col.Value{integer(100), mean, {Type: col.TypeTimestamp, Int: previous}, integer(200), integer(2), integer(values)}
 	}
 	stored := row(integer(7), 50, 2)
 	for _, c := range []struct {
 		name     string
-		computed []sql.Value
+		computed []col.Value
 		past     past
 		want     verdict
 	}{
@@ -120,7 +121,7 @@ func TestRuleForPreviousValue(t *testing.T) {
 		{"expired", row(integer(8), 49, 2), past{}, keepSome},
 		{"deleted", row(integer(8), 49, 2), past{deleted: true}, replace},
 		{"overwritten", row(integer(8), 49, 2), past{written: 1}, replace},
-		{"no value in the window", row(sql.Value{}, 49, 2), past{}, replace},
+		{"no value in the window", row(col.Value{}, 49, 2), past{}, replace},
 		{"fewer values", row(integer(8), 51, 1), past{}, keepSome},
 	} {
 		v, err := p.judge(t.Context(), c.computed, stored, span(100, 200), c.past)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -90,7 +91,7 @@ func (p *part) lacksResult(ctx context.Context, stable *catalog.Stable, row *vno
 	}
 
 	results, err := p.service.firstRow(ctx, p.session, q)
-	return slices.ContainsFunc(results, sql.Value.IsNull), err
+	return slices.ContainsFunc(results, col.Value.IsNull), err
 }
 
 // checkDeletions fails if a DELETE that can be undone came too early. It judges each one once.

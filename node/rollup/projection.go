@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -150,15 +151,15 @@ func (p *projection) addCounts() {
 }
 
 // setWindow makes row the result of a window. It sets a missing count of rows to zero.
-func (p *projection) setWindow(row []sql.Value, window block.Range) {
+func (p *projection) setWindow(row []col.Value, window block.Range) {
 	end := p.rowCount - 1 // _end precedes _n
-	row[0] = sql.Value{Type: sql.TypeTimestamp, Int: window.From}
-	row[end] = sql.Value{Type: sql.TypeTimestamp, Int: window.To}
+	row[0] = col.Value{Type: col.TypeTimestamp, Int: window.From}
+	row[end] = col.Value{Type: col.TypeTimestamp, Int: window.To}
 	row[p.rowCount] = integer(row[p.rowCount].Int)
 }
 
 // setZeroCounts replaces NULL with zero in the counts of the values that row holds.
-func (p *projection) setZeroCounts(row []sql.Value) {
+func (p *projection) setZeroCounts(row []col.Value) {
 	for _, h := range p.holds {
 		if row[h.mean].IsNull() {
 			continue

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -21,7 +22,7 @@ func mustCompile(t *testing.T, items, interval, zone string) *definition {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := compile(q.(*sql.CreateStream), sql.Millisecond, time.UTC)
+	d, err := compile(q.(*sql.CreateStream), col.Millisecond, time.UTC)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,8 +120,8 @@ func (p past) countWritten(context.Context, block.Range, []string) (int64, error
 func TestRule(t *testing.T) {
 	p := projectionOf(t, "SUM(*)", "v INT, w INT")
 	type row [7]int64 // ts, v, w, _end, _n, _n_v, _n_w; zero is NULL
-	values := func(r row) []sql.Value {
-		list := make([]sql.Value, len(r))
+	values := func(r row) []col.Value {
+		list := make([]col.Value, len(r))
 		for i, n := range r {
 			if n != 0 {
 				list[i] = integer(n)

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -173,7 +175,7 @@ func (s *Service) runJob(ctx context.Context, key jobKey, j *job) {
 	var err error
 	if j.stream, err = s.compileRecord(j.record, key.vnode.Precision()); err != nil { // for example, this host lacks the time zone
 		j.stream = nil
-		j.stats.Err = sql.Truncate(err.Error(), maxErrorBytes)
+		j.stats.Err = printable.Truncate(err.Error(), maxErrorBytes)
 	}
 
 	s.running.Store(key, j)
@@ -185,7 +187,7 @@ func (s *Service) runJob(ctx context.Context, key jobKey, j *job) {
 	<-ctx.Done()
 }
 
-func (s *Service) compileRecord(r meta.Rollup, precision sql.Precision) (*definition, error) {
+func (s *Service) compileRecord(r meta.Rollup, precision col.Precision) (*definition, error) {
 	q, err := r.Statement()
 	if err != nil {
 		return nil, err
@@ -262,8 +264,8 @@ func (s *Service) eachPage(ctx context.Context, session access.Session, q *sql.S
 }
 
 // firstRow runs a query for one row. Without a row, all values are NULL.
-func (s *Service) firstRow(ctx context.Context, session access.Session, q *sql.Select) ([]sql.Value, error) {
-	row := make([]sql.Value, len(q.Items))
+func (s *Service) firstRow(ctx context.Context, session access.Session, q *sql.Select) ([]col.Value, error) {
+	row := make([]col.Value, len(q.Items))
 	err := s.eachPage(ctx, session, q, func(page *query.Result) error {
 		for i := range row {
 			row[i] = page.Columns[i].Value(0)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -170,28 +171,28 @@ func (s *Service) clusterProgress(ctx context.Context, view *meta.View) map[uint
 	return all
 }
 
-func varchar(name string, length int) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+func varchar(name string, length int) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: length}
 }
 
-func fixed(name string, t sql.Type) sql.Column {
-	return sql.Column{Name: name, Type: t, Length: t.Width()}
+func fixed(name string, t col.Type) col.Column {
+	return col.Column{Name: name, Type: t, Length: t.Width()}
 }
 
 // show lists the rollups that the account may see.
 func (s *Service) show(ctx context.Context, session access.Session) *route.Part {
-	timestamp := func(t time.Time) sql.Value {
+	timestamp := func(t time.Time) col.Value {
 		if t.IsZero() {
-			return sql.Value{}
+			return col.Value{}
 		}
-		return sql.Value{Type: sql.TypeTimestamp, Int: sql.Millisecond.Of(t)}
+		return col.Value{Type: col.TypeTimestamp, Int: col.Millisecond.Of(t)}
 	}
 	const tableBytes = sql.MaxDatabaseName + catalog.MaxNameBytes + len("``.``")
 	list := route.NewPart(varchar("stream_name", sql.MaxStreamName), varchar("status", 16),
-		fixed("lag_seconds", sql.TypeBigInt), fixed("pending_windows", sql.TypeBigInt), fixed("rows_written", sql.TypeBigInt),
-		fixed("last_pass", sql.TypeTimestamp), varchar("error", maxErrorBytes),
+		fixed("lag_seconds", col.TypeBigInt), fixed("pending_windows", col.TypeBigInt), fixed("rows_written", col.TypeBigInt),
+		fixed("last_pass", col.TypeTimestamp), varchar("error", maxErrorBytes),
 		varchar("source_table", tableBytes), varchar("target_table", tableBytes),
-		fixed("create_time", sql.TypeTimestamp), varchar("sql", sql.MaxStreamBytes), fixed("kept_results", sql.TypeBigInt),
+		fixed("create_time", col.TypeTimestamp), varchar("sql", sql.MaxStreamBytes), fixed("kept_results", col.TypeBigInt),
 		varchar("source_db", sql.MaxDatabaseName), varchar("target_db", sql.MaxDatabaseName))
 
 	view, user := s.Host.View(), s.Access.UserOf(session)
@@ -208,7 +209,7 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 		incomplete := slices.ContainsFunc(source.Groups, func(g id.Group) bool { return !slices.Contains(p.Groups, g) })
 		lag, pending := integer(int64(p.Lag/time.Second)), integer(p.Pending)
 		if incomplete {
-			lag, pending = sql.Value{}, sql.Value{}
+			lag, pending = col.Value{}, col.Value{}
 		}
 
 		status := "ready"
@@ -248,7 +249,7 @@ func (s *Service) runShowSummaries(ctx context.Context, c query.Call, q *sql.Sho
 	name := sql.TableName{Database: c.Session.DatabaseOf(q.Table), Name: q.Table.Name}
 	list := route.NewPart(varchar("field", sql.MaxName), varchar("function", sql.MaxName),
 		varchar("target_database", sql.MaxDatabaseName), varchar("target_table", sql.MaxName), varchar("target_column", sql.MaxName),
-		fixed("window_seconds", sql.TypeBigInt), varchar("table_prefix", sql.MaxName), varchar("table_suffix", sql.MaxName),
+		fixed("window_seconds", col.TypeBigInt), varchar("table_prefix", sql.MaxName), varchar("table_suffix", sql.MaxName),
 		varchar("stream_name", sql.MaxStreamName))
 
 	return s.Engine.List(ctx, c.Session, "lists of summaries", func() (*route.Part, error) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -24,8 +25,8 @@ import (
 // A chain is what decides the weights of one layout. Its source is a summary.
 type chain struct {
 	first  *definition  // writes the source; nil unless it runs in this cluster
-	tags   []sql.Column // of the source
-	stored []sql.Column // of the target; nil if it does not exist
+	tags   []col.Column // of the source
+	stored []col.Column // of the target; nil if it does not exist
 
 	isNew bool // the statement is being created, and is not one from SHOW STREAMS or a backup
 }

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -70,7 +70,7 @@ func (c *comparison) loadStored(ctx context.Context, span block.Range) (err erro
 				rows[start] = row
 			}
 		}
-		maps.DeleteFunc(rows, func(start int64, _ []sql.Value) bool { return start < span.From })
+		maps.DeleteFunc(rows, func(start int64, _ []col.Value) bool { return start < span.From })
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (g grid) nearestStart(ts int64) int64 {
 
 // move handles a result that is stored at another time than the start of its window. It replaces the result as
 // a whole, or keeps it.
-func (s sourceTable) move(ctx context.Context, pr *projection, row, old []sql.Value, v verdict) error {
+func (s sourceTable) move(ctx context.Context, pr *projection, row, old []col.Value, v verdict) error {
 	isReplaced := v == replace && isReturned(row)
 	if isReplaced || v == remove {
 		s.target.remove(s.table, old[0].Int, false)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -34,8 +35,8 @@ import (
 // of its super table.
 type Schema struct {
 	Hash    catalog.SchemaHash
-	Columns []sql.Column
-	Tags    []sql.Column
+	Columns []col.Column
+	Tags    []col.Column
 	Super   bool // it is a super table
 	// Merged means that the schema stands for the tables of a database pattern. Each may lack some of
 	// the columns and tags, and Super means that at least one is a super table.
@@ -59,9 +60,9 @@ func (s Schema) Finder() sql.ColumnFinder {
 
 // Bytes returns the memory of a copy of the columns and tags, with their names.
 func (s Schema) Bytes() (n int64) {
-	for _, list := range [][]sql.Column{s.Columns, s.Tags} {
+	for _, list := range [][]col.Column{s.Columns, s.Tags} {
 		for _, c := range list {
-			n += alloc.Size[sql.Column](1) + int64(len(c.Name))
+			n += alloc.Size[col.Column](1) + int64(len(c.Name))
 		}
 	}
 	return n
@@ -200,9 +201,9 @@ func (r *Router) HandleSuperTable(ctx context.Context, g id.Group, table []byte)
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	t := NewPart(sql.Column{Name: "stable_name", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes})
+	t := NewPart(col.Column{Name: "stable_name", Type: col.TypeVarchar, Length: catalog.MaxNameBytes})
 	if stable, exists := superTableIn(v, string(table)); exists {
-		t.AddRow(sql.Value{Type: sql.TypeVarchar, Text: stable})
+		t.AddRow(col.Value{Type: col.TypeVarchar, Text: stable})
 	}
 	return t, nil
 }
@@ -253,11 +254,11 @@ func (r *Router) HandleMissing(ctx context.Context, g id.Group, names []byte) (*
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	p := NewPart(sql.Column{Name: "table_name", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes})
+	p := NewPart(col.Column{Name: "table_name", Type: col.TypeVarchar, Length: catalog.MaxNameBytes})
 	d := unpack.Checked(names)
 	for len(d.Rest()) > 0 {
 		if name := catalog.DecodeName(&d); v.Table(name) == nil {
-			p.AddRow(sql.Value{Type: sql.TypeVarchar, Text: name})
+			p.AddRow(col.Value{Type: col.TypeVarchar, Text: name})
 		}
 	}
 	return p, d.End()
@@ -291,8 +292,8 @@ func (r *Router) HandleWritable(ctx context.Context, g id.Group, _ []byte) (*Par
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	p := NewPart(sql.Column{Name: "ts", Type: sql.TypeTimestamp})
-	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: v.OldestWritable(writableMargin)})
-	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: catalog.MaxTimestamp(v.Precision())})
+	p := NewPart(col.Column{Name: "ts", Type: col.TypeTimestamp})
+	p.AddRow(col.Value{Type: col.TypeTimestamp, Int: v.OldestWritable(writableMargin)})
+	p.AddRow(col.Value{Type: col.TypeTimestamp, Int: catalog.MaxTimestamp(v.Precision())})
 	return p, nil
 }

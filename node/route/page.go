@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -100,7 +101,7 @@ type PageRequest struct {
 
 // Page is a part of the result of a fragment. It may have no rows even if further pages follow.
 type Page struct {
-	Columns  []sql.Values
+	Columns  []col.Values
 	Rows     int
 	Next     *Position // nil for the last page
 	RowsRead int64     // the stored rows that were evaluated
@@ -152,7 +153,7 @@ func (r *Reader) merged() *Schema {
 	super := r.Flags(1) != 0
 	columns, _ := r.columns()
 	tags, _ := r.columns()
-	if len(columns) == 0 || columns[0].Type != sql.TypeTimestamp {
+	if len(columns) == 0 || columns[0].Type != col.TypeTimestamp {
 		r.Reject("merged schema")
 	}
 	return &Schema{Columns: Declarations(columns), Tags: Declarations(tags), Super: super, Merged: true}

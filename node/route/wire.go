@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -79,7 +79,7 @@ func (r *Reader) reserved(n int) {
 // AppendColumn appends the declaration and the values of a column, but not their number. See
 // part.go for the layout. Unlike blocks and backups, it does not compress: a message is decoded
 // once and never stored.
-func AppendColumn(b []byte, v *sql.Values) []byte {
+func AppendColumn(b []byte, v *col.Values) []byte {
 	b = unpack.AppendPrefixed(b, v.Name)
 	b = append(b, byte(v.Type))
 	b = binary.AppendUvarint(b, uint64(v.Length))
@@ -101,7 +101,7 @@ func AppendColumn(b []byte, v *sql.Values) []byte {
 }
 
 // ColumnInto decodes a column, reusing the buffers of v.
-func (r *Reader) ColumnInto(v *sql.Values, rows int) {
+func (r *Reader) ColumnInto(v *col.Values, rows int) {
 	v.Reset()
 	if name := r.Bytes(r.UpTo(MaxNameBytes)); string(name) != v.Name {
 		v.Name = string(name)
@@ -116,14 +116,14 @@ func (r *Reader) ColumnInto(v *sql.Values, rows int) {
 	}
 
 	switch v.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {
 			v.Ints = slices.Grow(v.Ints, rows)[:rows]
 			for i := range v.Ints {
 				v.Ints[i] = int64(binary.LittleEndian.Uint64(b[8*i:]))
 			}
 		}
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {
 			v.Floats = slices.Grow(v.Floats, rows)[:rows]
 			for i := range v.Floats {
@@ -137,7 +137,7 @@ func (r *Reader) ColumnInto(v *sql.Values, rows int) {
 
 // readTexts decodes the values of a variable-length column. Columns of type NULL use this encoding
 // too, so that they have a length.
-func (r *Reader) readTexts(v *sql.Values, rows int) {
+func (r *Reader) readTexts(v *col.Values, rows int) {
 	b := r.Bytes(4 * uint64(rows))
 	if r.Err() != nil {
 		return

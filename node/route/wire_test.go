@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -19,11 +20,11 @@ import (
 )
 
 func samplePart() *Part {
-	t := NewPart(sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}, sql.Column{Name: "v", Type: sql.TypeDouble, Length: 8}, sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 10}, sql.Column{Name: "nothing"})
-	t.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: 1}, sql.Value{Type: sql.TypeDouble, Float: 1.5}, sql.Value{Type: sql.TypeVarchar, Text: "x"})
-	t.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: 2}, sql.Value{}, sql.Value{})
+	t := NewPart(col.Column{Name: "ts", Type: col.TypeTimestamp, Length: 8}, col.Column{Name: "v", Type: col.TypeDouble, Length: 8}, col.Column{Name: "s", Type: col.TypeVarchar, Length: 10}, col.Column{Name: "nothing"})
+	t.AddRow(col.Value{Type: col.TypeTimestamp, Int: 1}, col.Value{Type: col.TypeDouble, Float: 1.5}, col.Value{Type: col.TypeVarchar, Text: "x"})
+	t.AddRow(col.Value{Type: col.TypeTimestamp, Int: 2}, col.Value{}, col.Value{})
 	return &Part{
-		Super: true, Affected: 7, Precision: sql.Microsecond, Columns: t.Columns, Rows: t.Rows,
+		Super: true, Affected: 7, Precision: col.Microsecond, Columns: t.Columns, Rows: t.Rows,
 	}
 }
 
@@ -73,7 +74,7 @@ func FuzzRequest(tf *testing.F) {
 // TestDecodePartChecksLengths checks that a short message with a huge count is rejected before
 // memory is allocated for it.
 func TestDecodePartChecksLengths(t *testing.T) {
-	huge := NewPart(sql.Column{Name: "x", Type: sql.TypeBigInt, Length: 8})
+	huge := NewPart(col.Column{Name: "x", Type: col.TypeBigInt, Length: 8})
 	huge.Rows = math.MaxInt32 // the column has no values
 	message := huge.Encode()
 	var before, after runtime.MemStats
@@ -88,10 +89,10 @@ func TestDecodePartChecksLengths(t *testing.T) {
 // A part that exceeds one message, such as that of
 // SHOW TABLES, must be an error, and neither a panic nor an empty result.
 func TestOversizedPart(t *testing.T) {
-	for _, first := range []sql.Value{{Type: sql.TypeVarchar, Text: "name"}, {Type: sql.TypeBigInt, Int: 1}} {
-		p := NewPart(sql.Column{Name: "a", Type: first.Type, Length: 8}, sql.Column{Name: "b", Type: sql.TypeVarchar, Length: 1 << 20})
+	for _, first := range []col.Value{{Type: col.TypeVarchar, Text: "name"}, {Type: col.TypeBigInt, Int: 1}} {
+		p := NewPart(col.Column{Name: "a", Type: first.Type, Length: 8}, col.Column{Name: "b", Type: col.TypeVarchar, Length: 1 << 20})
 		for range 1 + MaxResponseBytes>>20 {
-			p.AddRow(first, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", 1<<20)})
+			p.AddRow(first, col.Value{Type: col.TypeVarchar, Text: strings.Repeat("x", 1<<20)})
 		}
 		handler := PartHandler(func(context.Context, id.Group, []byte) (*Part, error) { return p, nil })
 		if _, err := handler(t.Context(), id.UUID{}, 2, nil); err == nil || !strings.Contains(err.Error(), "LIKE") {
@@ -139,8 +140,8 @@ func sampleExtensions() map[string]*PageRequest {
 	hinted.TagHint = &TagHint{Tag: "t", Key: "k", Prefix: "p", Distinct: true}
 	merged := samplePageRequest()
 	merged.Merged = &Schema{
-		Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}, {Name: "v", Type: sql.TypeInt, Length: 4}},
-		Tags:    []sql.Column{{Name: "site", Type: sql.TypeVarchar, Length: 16}}, Super: true, Merged: true,
+		Columns: []col.Column{{Name: "ts", Type: col.TypeTimestamp, Length: 8}, {Name: "v", Type: col.TypeInt, Length: 4}},
+		Tags:    []col.Column{{Name: "site", Type: col.TypeVarchar, Length: 16}}, Super: true, Merged: true,
 	}
 	return map[string]*PageRequest{"page_request_sampling.golden": sampled, "page_request_tag_hint.golden": hinted, "page_request_merged.golden": merged}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -27,7 +28,7 @@ import (
 // A Field is one value of a point. The value must be valid for its type, and a float must be finite.
 type Field struct {
 	Key        []byte
-	Type       sql.Type
+	Type       col.Type
 	Null       bool   // overwrites a stored value, which an omitted field does not
 	OutOfRange bool   // the sender's number is not valid for Type, so the field is rejected
 	Bits       uint64 // an integer, a boolean or math.Float64bits; zero for a text
@@ -42,7 +43,7 @@ type Batch struct {
 	session    access.Session
 	protocol   *Protocol
 	db         meta.Database // at the start of the request
-	precision  sql.Precision
+	precision  col.Precision
 	now        time.Time
 	chunk      *chunk
 	chunkBytes int // the charge at which the chunk is stored

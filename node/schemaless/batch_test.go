@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
@@ -17,7 +17,7 @@ func newCache(maxBytes int64) seriesCache {
 }
 
 func TestKnownSeriesDoesNotAllocate(t *testing.T) {
-	key, fields := []byte("m,k=v"), []Field{{Key: []byte("s"), Type: sql.TypeVarchar, Text: []byte("text")}}
+	key, fields := []byte("m,k=v"), []Field{{Key: []byte("s"), Type: col.TypeVarchar, Text: []byte("text")}}
 	b := &Batch{w: &Writer{known: newCache(minCacheBytes)}, chunk: chunkPool.Get().(*chunk), chunkBytes: maxChunkBytes}
 	b.w.known.put(&series{key: string(key)})
 	if n := testing.AllocsPerRun(1000, func() { b.SetSeries(key); b.Add(1, 1, time.Second, fields) }); n > 0 || b.rejected.Count > 0 {
@@ -111,9 +111,9 @@ func TestLayoutsAreReused(t *testing.T) {
 	c, s := chunkPool.New().(*chunk), &series{table: "t"}
 	fields := make([][]Field, sensors)
 	for i := range fields {
-		fields[i] = []Field{{Key: fmt.Append(nil, "pump", i), Type: sql.TypeBigInt, Bits: uint64(i)}}
+		fields[i] = []Field{{Key: fmt.Append(nil, "pump", i), Type: col.TypeBigInt, Bits: uint64(i)}}
 	}
-	write := func() *sql.Rows {
+	write := func() *col.Rows {
 		for i := range fields {
 			l, _ := c.layoutOf(fields[i])
 			c.add(chunkTable{series: s, exists: true}, point{layout: l}, fields[i])
@@ -145,7 +145,7 @@ func TestWriteHasRunsWithinItsLimit(t *testing.T) {
 		*series
 		field string
 	}{{a, "x"}, {b, "x"}, {a, "x"}, {a, "y"}, {b, "x"}} {
-		fields := []Field{{Key: []byte(p.field), Type: sql.TypeBigInt, Bits: uint64(i)}}
+		fields := []Field{{Key: []byte(p.field), Type: col.TypeBigInt, Bits: uint64(i)}}
 		l, _ := c.layoutOf(fields)
 		c.add(chunkTable{series: p.series, exists: true}, point{layout: l}, fields)
 	}

@@ -10,8 +10,8 @@ import (
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -82,19 +82,19 @@ type chunkTable struct {
 type layout struct {
 	signature string // of the fields as they were sent; see layoutOf
 
-	columns []sql.Column
+	columns []col.Column
 	keys    []string   // by column
 	offsets []int      // by column: the index of its value among those of a point
-	nulls   sql.Bitmap // by column
+	nulls   col.Bitmap // by column
 	// sent has the exact names and the types of the request. It is the layout itself, unless that was
 	// fitted to a schema.
 	sent *layout
 
 	// The state of one call of nextWrite.
 	points int
-	rows   *sql.Rows
+	rows   *col.Rows
 
-	spareRows *sql.Rows // from an earlier chunk; nil once it is in use
+	spareRows *col.Rows // from an earlier chunk; nil once it is in use
 }
 
 var chunkPool = sync.Pool{New: func() any {
@@ -129,7 +129,7 @@ func (c *chunk) keepSpareLayouts() {
 		return
 	}
 	c.spare = slices.Delete(c.spare, 0, len(c.spare))
-	hasLongText := func(v sql.Values) bool { return cap(v.Data) > maxSpareTextBytes }
+	hasLongText := func(v col.Values) bool { return cap(v.Data) > maxSpareTextBytes }
 	for _, l := range c.sent {
 		small := l.rows != nil && len(l.columns) <= maxSpareFields && l.points <= maxSparePoints
 		if small && !c.lent && !slices.ContainsFunc(l.rows.Columns, hasLongText) {
@@ -189,7 +189,7 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 
 // layoutBytes returns the memory of a layout with n columns.
 func layoutBytes(n int) int64 {
-	return alloc.Size[layout](1) + alloc.Size[sql.Column](n) + alloc.Size[string](n) + alloc.Size[sql.Values](n)
+	return alloc.Size[layout](1) + alloc.Size[col.Column](n) + alloc.Size[string](n) + alloc.Size[col.Values](n)
 }
 
 // newLayout returns a layout with exact names. If a key is repeated, its last value wins, as in InfluxDB.
@@ -200,7 +200,7 @@ func (c *chunk) newLayout(signature string, fields []Field) (l *layout) {
 		c.spare = slices.Delete(c.spare, n, n+1)
 		*l = layout{columns: l.columns[:0], keys: l.keys[:0], offsets: l.offsets[:0], spareRows: l.rows}
 	} else {
-		l = &layout{columns: make([]sql.Column, 0, len(fields)), keys: make([]string, 0, len(fields)), offsets: make([]int, 0, len(fields))}
+		l = &layout{columns: make([]col.Column, 0, len(fields)), keys: make([]string, 0, len(fields)), offsets: make([]int, 0, len(fields))}
 	}
 	l.sent = l
 	isRepeated := repeatedKeys(fields)
@@ -215,7 +215,7 @@ func (c *chunk) newLayout(signature string, fields []Field) (l *layout) {
 		if f.Null {
 			l.nulls.Set(len(l.columns))
 		}
-		l.columns = append(l.columns, sql.Column{Name: columnName(key), Type: f.Type, Length: f.Type.Width()})
+		l.columns = append(l.columns, col.Column{Name: columnName(key), Type: f.Type, Length: f.Type.Width()})
 		l.keys = append(l.keys, key)
 		l.offsets = append(l.offsets, i)
 	}
@@ -223,7 +223,7 @@ func (c *chunk) newLayout(signature string, fields []Field) (l *layout) {
 }
 
 // repeatedKeys marks the fields whose key appears again later.
-func repeatedKeys(fields []Field) (repeated sql.Bitmap) {
+func repeatedKeys(fields []Field) (repeated col.Bitmap) {
 	if len(fields) <= maxSpareFields { // faster than a map
 		for i := range fields {
 			if slices.ContainsFunc(fields[i+1:], func(f Field) bool { return bytes.Equal(f.Key, fields[i].Key) }) {
@@ -317,7 +317,7 @@ func (c *chunk) groupByTable() []point {
 }
 
 // nextWrite converts the first n points, which must be grouped by table, and returns their size. It takes as
-// many as fit into maxBytes, and at least one. All points with the same layout share their sql.Rows.
+// many as fit into maxBytes, and at least one. All points with the same layout share their col.Rows.
 func (c *chunk) nextWrite(points []point, maxBytes int) (n, bytes int) {
 	for _, l := range c.sent {
 		l.points, l.rows = 0, nil
@@ -387,7 +387,7 @@ func (t *chunkTable) describe(rows *ingest.TableRows) {
 	if t.tagNames != nil {
 		rows.TagNames = t.tagNames
 		for _, i := range t.varcharTags {
-			rows.TagValues[i].Type = sql.TypeVarchar
+			rows.TagValues[i].Type = col.TypeVarchar
 		}
 		return
 	}
@@ -417,7 +417,7 @@ func (c *chunk) appendRows(points []point) {
 		l.rows, l.spareRows = l.spareRows, nil
 		l.rows.Init(l.columns)
 	default:
-		l.rows = sql.NewRows(l.columns, l.points)
+		l.rows = col.NewRows(l.columns, l.points)
 	}
 
 	for _, p := range points {
@@ -431,11 +431,11 @@ func (c *chunk) appendRows(points []point) {
 			for _, p := range points {
 				appendConverted(to, values[p.values], l.sent.columns[i].Type)
 			}
-		case to.Type.Storage() == sql.StoreInts:
+		case to.Type.Storage() == col.StoreInts:
 			for _, p := range points {
 				to.Ints = append(to.Ints, int64(values[p.values]))
 			}
-		case to.Type.Storage() == sql.StoreFloats:
+		case to.Type.Storage() == col.StoreFloats:
 			for _, p := range points {
 				to.Floats = append(to.Floats, math.Float64frombits(values[p.values]))
 			}
@@ -448,7 +448,7 @@ func (c *chunk) appendRows(points []point) {
 }
 
 // appendConverted appends a number that target.fitPoint has found to fit.
-func appendConverted(to *sql.Values, value uint64, from sql.Type) {
+func appendConverted(to *col.Values, value uint64, from col.Type) {
 	value, _ = fit.Number(value, from, to.Type)
 	if to.Type.Integer() {
 		to.Ints = append(to.Ints, int64(value))

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // The mapping of names is part of the data format.
 func TestMappingOfNames(t *testing.T) {
 	const child = "t_0123456789abcdef0123456789abcdef"
-	columns, tags := []sql.Column{{Name: "_ts"}, {Name: "v"}, {Name: "a_dot_b"}}, []sql.Column{{Name: "k"}}
+	columns, tags := []col.Column{{Name: "_ts"}, {Name: "v"}, {Name: "a_dot_b"}}, []col.Column{{Name: "k"}}
 	for i, c := range []struct {
 		got  any
 		want string
@@ -38,7 +38,7 @@ func TestLimitsOfAPoint(t *testing.T) {
 		if _, err := newSeries(protocol, make([]byte, maxKeyBytes+excess)); (err == nil) != (excess == 0) {
 			t.Errorf("a key %d bytes above the limit: got %v", excess, err)
 		}
-		fields := []Field{{Key: []byte("a")}, {Key: []byte("b"), Type: sql.TypeVarchar, Text: make([]byte, maxPointBytes-2+excess)}}
+		fields := []Field{{Key: []byte("a")}, {Key: []byte("b"), Type: col.TypeVarchar, Text: make([]byte, maxPointBytes-2+excess)}}
 		_, err := chunkPool.New().(*chunk).layoutOf(fields)
 		if kept := storableFields(fields); (err == nil) != (excess == 0) || len(kept) != 2-excess {
 			t.Errorf("fields %d bytes above the limit: got %v, and %d are kept", excess, err, len(kept))

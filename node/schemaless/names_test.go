@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -48,8 +49,8 @@ func TestDistinctKeysHaveDistinctNames(t *testing.T) {
 func TestKeysUseSpelledNamesThatExist(t *testing.T) {
 	long := strings.Repeat("n", 65)
 	hashed := long[:46] + "__" + fit.HashOf(long)
-	s := fit.New([]sql.Column{{Name: "a_b"}, {Name: "x_field"}, {Name: "c_d"}, {Name: "c_dot_d"}, {Name: "y_dot_z__field"}, {Name: hashed}},
-		[]sql.Column{{Name: "x"}, {Name: "y_dot_z"}}, true)
+	s := fit.New([]col.Column{{Name: "a_b"}, {Name: "x_field"}, {Name: "c_d"}, {Name: "c_dot_d"}, {Name: "y_dot_z__field"}, {Name: hashed}},
+		[]col.Column{{Name: "x"}, {Name: "y_dot_z"}}, true)
 	for keys, want := range map[string]string{
 		"a.b x c.d e.f y.z": "a.b x__field c_dot_d e.f y_dot_z__field",
 		long + " m" + long:  hashed + " m" + long,

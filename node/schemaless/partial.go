@@ -3,7 +3,7 @@ package schemaless
 import (
 	"fmt"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file keeps the other fields of a point that has a bad one. The bad field is omitted and not set
@@ -48,7 +48,7 @@ func (t *target) fitRest(c *chunk, p point) *layout {
 
 // withoutTexts returns the layout of the fields of l that are not texts, as subset does.
 func (c *chunk) withoutTexts(l *layout) *layout {
-	return c.subset(l, func(i int) bool { return l.columns[i].Type.Storage() != sql.StoreBytes })
+	return c.subset(l, func(i int) bool { return l.columns[i].Type.Storage() != col.StoreBytes })
 }
 
 // subset returns the layout of those columns of l for which keep is true. It returns nil if they are all

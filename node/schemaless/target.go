@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -25,7 +26,7 @@ type target struct {
 
 	layouts    map[*layout]*layout // the sent layouts that schema holds, and their fitted forms
 	lastFitted *chunkTable         // schema holds its tags
-	needed     []sql.Column        // scratch of fitPoint
+	needed     []col.Column        // scratch of fitPoint
 }
 
 // A misfit is a point that a schema cannot hold.
@@ -38,11 +39,11 @@ type misfit struct {
 func (t *target) exists() bool { return len(t.stored.Columns) > 0 }
 
 func (t *target) hasJSONTag() bool {
-	return len(t.stored.Tags) == 1 && t.stored.Tags[0].Type == sql.TypeJSON
+	return len(t.stored.Tags) == 1 && t.stored.Tags[0].Type == col.TypeJSON
 }
 
 func (t *target) hasExtendedNames() bool {
-	isExtended := func(c sql.Column) bool { return !sql.IsBasicColumnName(c.Name) }
+	isExtended := func(c col.Column) bool { return !sql.IsBasicColumnName(c.Name) }
 	return strings.Contains(t.name.Name, ".") ||
 		slices.ContainsFunc(t.schema.Columns.Planned(), isExtended) || slices.ContainsFunc(t.schema.Tags.Planned(), isExtended)
 }
@@ -64,7 +65,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 
 	table, sent := &c.tables[p.tableIndex], p.layout
 	var tagNames []string
-	var tags []sql.Column
+	var tags []col.Column
 	if !table.exists && table != t.lastFitted {
 		tagNames, tags = t.fitTags(table)
 	}
@@ -79,7 +80,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 		if err != nil {
 			return err
 		}
-		if !known || column.Type.Storage() == sql.StoreBytes {
+		if !known || column.Type.Storage() == col.StoreBytes {
 			t.needed = append(t.needed, column)
 		}
 	}
@@ -97,7 +98,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 	if tagNames != nil {
 		table.tagNames, table.varcharTags = tagNames, nil
 		for i, tag := range tags {
-			if tag.Type == sql.TypeVarchar {
+			if tag.Type == col.TypeVarchar {
 				table.varcharTags = append(table.varcharTags, i)
 			}
 		}
@@ -108,7 +109,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 
 // neededColumn returns the column that field i of p needs under the fitted layout l. It fails if the field
 // is a number that its column cannot hold exactly.
-func (t *target) neededColumn(c *chunk, p *point, l *layout, i int) (sql.Column, error) {
+func (t *target) neededColumn(c *chunk, p *point, l *layout, i int) (col.Column, error) {
 	column, from := l.columns[i], l.sent.columns[i].Type
 	value := c.values[int(p.values)+l.offsets[i]]
 	switch {
@@ -116,16 +117,16 @@ func (t *target) neededColumn(c *chunk, p *point, l *layout, i int) (sql.Column,
 		if _, exact := fit.Number(value, from, column.Type); !exact {
 			return column, t.inexactError(column, value, from)
 		}
-	case from.Storage() == sql.StoreBytes:
+	case from.Storage() == col.StoreBytes:
 		column.Length = fit.Length(from, c.text(value))
 	}
 	return column, nil
 }
 
 // inexactError names the statement after which column would hold value, if there is one.
-func (t *target) inexactError(column sql.Column, value uint64, from sql.Type) error {
+func (t *target) inexactError(column col.Column, value uint64, from col.Type) error {
 	err := fit.InexactError(column, from)
-	if _, exact := fit.Number(value, from, sql.TypeDouble); exact && fit.Converts(column.Type, sql.TypeDouble) {
+	if _, exact := fit.Number(value, from, col.TypeDouble); exact && fit.Converts(column.Type, col.TypeDouble) {
 		return fmt.Errorf("%w; run %s", err, sql.ConvertColumn(t.name, column.Name))
 	}
 	return err
@@ -135,7 +136,7 @@ func (t *target) inexactError(column sql.Column, value uint64, from sql.Type) er
 // type. A text among numbers gets none, because the device is then at fault.
 func (t *target) suggestRename(err error) error {
 	conflict, ok := errors.AsType[*fit.TypeError](err)
-	if !ok || conflict.Column.Type.Numeric() || conflict.Sent.Storage() == sql.StoreBytes {
+	if !ok || conflict.Column.Type.Numeric() || conflict.Sent.Storage() == col.StoreBytes {
 		return err
 	}
 	rename := sql.Alteration{Action: sql.AlterRename, Column: conflict.Column, NewName: conflict.Column.Name + "_old"}
@@ -145,13 +146,13 @@ func (t *target) suggestRename(err error) error {
 var errNotSuperTable = errors.New("the table is not a super table")
 
 // fitTags returns the tags that a new table needs.
-func (t *target) fitTags(table *chunkTable) (names []string, tags []sql.Column) {
+func (t *target) fitTags(table *chunkTable) (names []string, tags []col.Column) {
 	keys, values := table.tags()
 	names = nameKeys(keys, &t.schema.Tags, t.schema.Columns.Has)
-	tags = make([]sql.Column, len(values))
+	tags = make([]col.Column, len(values))
 	for i, v := range values {
 		typ := t.schema.Tags.TagTypeFor(names[i], v.Type)
-		tags[i] = sql.Column{Name: names[i], Type: typ, Length: fit.Length(typ, []byte(v.Text))}
+		tags[i] = col.Column{Name: names[i], Type: typ, Length: fit.Length(typ, []byte(v.Text))}
 		renamed := names[i] != keys[i] && names[i] != columnName(keys[i])
 		if renamed || typ != v.Type {
 			t.adapted = true
@@ -166,10 +167,10 @@ func (t *target) fitLayout(sent *layout, newTags []string) *layout {
 	taken := func(name string) bool { return isTimeOrTag(t.schema, name) || slices.Contains(newTags, name) }
 	l := *sent
 	l.spareRows = nil
-	l.columns = make([]sql.Column, len(sent.columns))
+	l.columns = make([]col.Column, len(sent.columns))
 	for i, name := range nameKeys(sent.keys, list, taken) {
 		typ := list.TypeFor(name, sent.columns[i].Type)
-		l.columns[i] = sql.Column{Name: name, Type: typ, Length: typ.Width()}
+		l.columns[i] = col.Column{Name: name, Type: typ, Length: typ.Width()}
 	}
 	if slices.Equal(l.columns, sent.columns) {
 		return sent
@@ -191,7 +192,7 @@ func (t *target) statements() (list []sql.Statement) {
 	}
 	q := &sql.CreateTable{Table: t.name, IfNotExists: true, Columns: t.schema.Columns.Planned(), Tags: t.schema.Tags.Planned()}
 	if len(q.Tags) == 0 { // a super table needs a tag
-		q.Tags = []sql.Column{{Name: fit.PlaceholderTag, Type: sql.TypeNChar, Length: 1}}
+		q.Tags = []col.Column{{Name: fit.PlaceholderTag, Type: col.TypeNChar, Length: 1}}
 	}
 	return []sql.Statement{q}
 }

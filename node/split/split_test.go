@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -90,8 +90,8 @@ func newTestHost(t *testing.T) *testHost {
 
 // createTable creates a table with enough rows to make a copy pass call the rate limiter.
 func (h *testHost) createTable(t *testing.T, name string) {
-	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "n", Type: sql.TypeInt}}
-	rows, now := sql.NewRows(columns[1:], 0), time.Now().UnixMilli()
+	columns := []col.Column{{Name: "ts", Type: col.TypeTimestamp}, {Name: "n", Type: col.TypeInt}}
+	rows, now := col.NewRows(columns[1:], 0), time.Now().UnixMilli()
 	for n := range int64(20_000) {
 		rows.Timestamps, rows.Columns[0].Ints = append(rows.Timestamps, now+n), append(rows.Columns[0].Ints, n)
 	}

@@ -7,8 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -86,7 +88,7 @@ func (s *Service) createHistory(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("open %s: %w", t.name, err)
 		}
-		if t.precision != sql.Nanosecond {
+		if t.precision != col.Nanosecond {
 			return invalid("the history needs the database %s in nanoseconds: restore the present one under another name, and drop it",
 				meta.AlarmDatabase)
 		}
@@ -105,7 +107,7 @@ func (s *Service) addColumns(ctx context.Context) error {
 		name := sql.TableName{Database: meta.AlarmDatabase, Name: c.table}
 		exists := func() bool {
 			t, err := s.openTable(ctx, name)
-			return err == nil && slices.ContainsFunc(t.schema.Columns, func(column sql.Column) bool { return column.Name == c.name })
+			return err == nil && slices.ContainsFunc(t.schema.Columns, func(column col.Column) bool { return column.Name == c.name })
 		}
 		if exists() {
 			continue
@@ -139,9 +141,9 @@ func (c change) row() ingest.TableRows {
 		Table:      childName("history", c.alarm, c.source, c.child, fmt.Sprint(c.createdAt)),
 		SuperTable: "history",
 		TagNames:   []string{"alarm", "source", "child", "created"},
-		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child), timestamp(c.createdAt)},
+		TagValues:  []col.Value{text(c.alarm), text(c.source), text(c.child), timestamp(c.createdAt)},
 		Columns:    []string{"ts", "state", "series", "reading", "trend"},
-		Values: []sql.Value{
+		Values: []col.Value{
 			timestamp(c.since), text(string(c.phase)),
 			clipped(c.series, textBytes), clipped(c.reading, textBytes), clipped(c.trend, trendBytes),
 		},
@@ -169,7 +171,7 @@ func (s *Service) changesIn(ctx context.Context, filter string, p period, visit 
 func (s *Service) readChanges(ctx context.Context, items, filter, times string, visit func(change)) error {
 	conditions := where(filter, times, "state <> "+text(string(withdrawn)).SQL())
 	statement := fmt.Sprintf("SELECT %s, alarm, source, child, created FROM %s %s PARTITION BY tbname", items, historyTable, conditions)
-	return s.query(ctx, statement, func(row []sql.Value) {
+	return s.query(ctx, statement, func(row []col.Value) {
 		if row[0].IsNull() {
 			return
 		}
@@ -194,9 +196,9 @@ func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
 		Table:      childName("uptime", t.String()),
 		SuperTable: "uptime",
 		TagNames:   []string{"source"},
-		TagValues:  []sql.Value{text(t.String())},
+		TagValues:  []col.Value{text(t.String())},
 		Columns:    []string{"ts", "ended"},
-		Values:     []sql.Value{timestamp(u.from), timestamp(u.to)},
+		Values:     []col.Value{timestamp(u.from), timestamp(u.to)},
 	}
 	if u.replayedUpTo != 0 {
 		row.Columns = append(row.Columns, "checked", "lateness")
@@ -209,7 +211,7 @@ func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
 func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now instant) (uptimes []uptime, _ error) {
 	statement := fmt.Sprintf("SELECT ts, ended, checked, lateness FROM %s WHERE %s AND ts <= %d ORDER BY ts DESC LIMIT %d",
 		uptimeTable, sourceIs(t), now, maxUptimes)
-	err := s.query(ctx, statement, func(row []sql.Value) {
+	err := s.query(ctx, statement, func(row []col.Value) {
 		uptimes = append(uptimes, uptime{
 			period:       period{instant(row[0].Int), instant(row[1].Int)},
 			replayedUpTo: instant(row[2].Int),
@@ -235,14 +237,14 @@ func (s *Service) write(ctx context.Context, rows []ingest.TableRows) error {
 	return nil
 }
 
-func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+func text(s string) col.Value { return col.Value{Type: col.TypeVarchar, Text: s} }
 
-func clipped(s string, maxBytes int) sql.Value { return text(sql.Truncate(s, maxBytes)) }
+func clipped(s string, maxBytes int) col.Value { return text(printable.Truncate(s, maxBytes)) }
 
-func bigint(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+func bigint(n int64) col.Value { return col.Value{Type: col.TypeBigInt, Int: n} }
 
-func timestamp(t instant) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: int64(t)} }
+func timestamp(t instant) col.Value { return col.Value{Type: col.TypeTimestamp, Int: int64(t)} }
 
-func varchar(name string, length int) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+func varchar(name string, length int) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: length}
 }

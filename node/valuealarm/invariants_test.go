@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
@@ -57,7 +57,7 @@ func (c trial) someRows() levels {
 // newTrack returns a track that replays the time after floor. history is in time order.
 func (c trial) newTrack(start position, floor instant, history []state) *track {
 	u := &rule{timing: timing{delay: c.delay}, reader: &reader{}}
-	u.reader.table.schema.Columns = []sql.Column{{Name: "ts"}, {Name: "level"}}
+	u.reader.table.schema.Columns = []col.Column{{Name: "ts"}, {Name: "level"}}
 
 	t := &track{rule: u, machine: newMachine(&u.timing, start, floor)}
 	for _, recorded := range history {

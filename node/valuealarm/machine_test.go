@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -175,7 +176,7 @@ func TestPartsOfBacklogMakeOneMessage(t *testing.T) {
 }
 
 func TestScopeAndLimits(t *testing.T) {
-	schema := route.Schema{Columns: []sql.Column{{Name: "ts"}, {Name: "level"}}}
+	schema := route.Schema{Columns: []col.Column{{Name: "ts"}, {Name: "level"}}}
 	parse := func(condition string) sql.Expr {
 		q, err := meta.Alarm{Text: meta.SQL("CREATE ALARM a ON d.t WHEN " + condition)}.Statement()
 		if err != nil {

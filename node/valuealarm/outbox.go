@@ -9,8 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 )
@@ -98,7 +99,7 @@ func (s *Service) outboxRows(n *news) (rows []ingest.TableRows) {
 }
 
 // outboxValues returns the row for reports that have the same alertState. Those of a series are adjacent.
-func (s *Service) outboxValues(reports []report, urgent bool) []sql.Value {
+func (s *Service) outboxValues(reports []report, urgent bool) []col.Value {
 	first := reports[0]
 	var lines []string
 	for _, r := range reports[:min(len(reports), maxLines)] {
@@ -117,8 +118,8 @@ func (s *Service) outboxValues(reports []report, urgent bool) []sql.Value {
 		trend += "&tag.tbname=" + url.QueryEscape(r.child)
 	}
 
-	return []sql.Value{
-		timestamp(s.uniqueNow()), sql.Bool(false), sql.Bool(urgent), text(first.alarm), text(string(first.alertState())),
+	return []col.Value{
+		timestamp(s.uniqueNow()), col.Bool(false), col.Bool(urgent), text(first.alarm), text(string(first.alertState())),
 		timestamp(first.since), text(series), text(strings.Join(lines, "\n")), clipped(trend, trendBytes),
 	}
 }
@@ -131,16 +132,16 @@ func (s *Service) line(r report) string {
 	} else if r.late {
 		remark = " (late)"
 	}
-	line := fmt.Sprintf("%s %s %s: %s", s.formatTime(r.since), word, sql.Truncate(r.series, textBytes/2), r.reading)
-	return notify.Sanitize(sql.Truncate(line, textBytes-len(remark)) + remark)
+	line := fmt.Sprintf("%s %s %s: %s", s.formatTime(r.since), word, printable.Truncate(r.series, textBytes/2), r.reading)
+	return notify.Sanitize(printable.Truncate(line, textBytes-len(remark)) + remark)
 }
 
-func outboxRow(target string, columns []string, values []sql.Value) ingest.TableRows {
+func outboxRow(target string, columns []string, values []col.Value) ingest.TableRows {
 	return ingest.TableRows{
 		Table:      childName("outbox", target),
 		SuperTable: "outbox",
 		TagNames:   []string{"target"},
-		TagValues:  []sql.Value{text(target)},
+		TagValues:  []col.Value{text(target)},
 		Columns:    columns,
 		Values:     values,
 	}
@@ -180,7 +181,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 		unsent += " AND alarm NOT IN (" + strings.Join(names, ", ") + ")"
 	}
 	statement := fmt.Sprintf("SELECT ts, urgent, alarm, state, since, series, events, trend %s ORDER BY ts LIMIT %d", unsent, maxWaiting)
-	err := s.query(ctx, statement, func(row []sql.Value) {
+	err := s.query(ctx, statement, func(row []col.Value) {
 		all = append(all, waiting{queuedAt: instant(row[0].Int), urgent: row[1].Int != 0, ValueAlert: notify.ValueAlert{
 			Alarm:  row[2].Text,
 			State:  row[3].Text,
@@ -202,7 +203,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 		newest := due[len(due)-1].queuedAt
 		statement := fmt.Sprintf("SELECT SUM(trips) %s AND alarm = %s AND ts <= %d", unsent, text(alert.Alarm).SQL(), newest)
 		var trips int64
-		if err := s.query(ctx, statement, func(row []sql.Value) { trips = row[0].Int }); err != nil {
+		if err := s.query(ctx, statement, func(row []col.Value) { trips = row[0].Int }); err != nil {
 			return nil, err
 		}
 		alert = combinePast(due, trips, s.readActive(ctx, alert))
@@ -213,9 +214,9 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	if a, ok := view.Alarm(alert.Alarm); ok {
 		alert.Lines = append(alert.Lines, "", string(a.Text))
 	}
-	var sent []sql.Value
+	var sent []col.Value
 	for _, w := range due {
-		sent = append(sent, timestamp(w.queuedAt), sql.Bool(true))
+		sent = append(sent, timestamp(w.queuedAt), col.Bool(true))
 	}
 	alert.Confirm = func(ctx context.Context) error {
 		return s.write(ctx, []ingest.TableRows{outboxRow(target, []string{"ts", "sent"}, sent)})
@@ -354,7 +355,7 @@ func combine(alerts []waiting, active activeSeries) notify.ValueAlert {
 
 // seriesList names the first of n series.
 func seriesList(first string, n int) string {
-	first = sql.Truncate(first, textBytes/2)
+	first = printable.Truncate(first, textBytes/2)
 	if n == 1 {
 		return first
 	}

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file finds the series in which an alarm may miss a fault. They give the alarm the status partial.
@@ -83,7 +84,7 @@ func (t *tally) add(s *series) {
 func (t *tally) describe(r *reader) string {
 	var labels []string
 	for _, s := range t.examples {
-		labels = append(labels, sql.Truncate(r.label(s), exampleBytes))
+		labels = append(labels, printable.Truncate(r.label(s), exampleBytes))
 	}
 	slices.Sort(labels)
 	if t.count > len(labels) {
@@ -103,7 +104,7 @@ func (p *pass) findBlindSpots(ctx context.Context) (_ map[string]blindSpots, err
 
 	incomplete := map[string]*series{}
 	for child, s := range p.reader.series {
-		if s.lastRowAt != 0 && slices.ContainsFunc(s.values, sql.Value.IsNull) {
+		if s.lastRowAt != 0 && slices.ContainsFunc(s.values, col.Value.IsNull) {
 			incomplete[child] = s
 		}
 	}
@@ -143,7 +144,7 @@ func (r *reader) describeBlindSpots(tallies map[cause]tally) blindSpots {
 	}
 
 	if len(reasons) > 0 {
-		spots.Reason = sql.Truncate(strings.Join(reasons, "; "), reasonBytes-len(seePartialRules)) + seePartialRules
+		spots.Reason = printable.Truncate(strings.Join(reasons, "; "), reasonBytes-len(seePartialRules)) + seePartialRules
 	}
 	return spots
 }

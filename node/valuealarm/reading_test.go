@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // The reading is what an alert tells its recipient about the cause.
@@ -12,13 +12,13 @@ func TestReadingDescribesTheCause(t *testing.T) {
 	r := &reader{service: &Service{}}
 	r.service.Zone = time.UTC
 	for _, name := range []string{"running", "unused", "flow"} {
-		r.inputs = append(r.inputs, input{Column: sql.Column{Name: name}, tag: noTag})
+		r.inputs = append(r.inputs, input{Column: col.Column{Name: name}, tag: noTag})
 	}
 	onValues := &rule{reader: r, fields: []int{0, 2}}
 	onSilence := &rule{reader: r, timing: timing{silent: true}}
 	row := sample{
 		at:     instantOf(time.Date(2026, 3, 1, 8, 0, 0, 0, time.UTC)),
-		values: []sql.Value{sql.Bool(true), {Type: sql.TypeFloat, Float: float64(float32(0.2))}},
+		values: []col.Value{col.Bool(true), {Type: col.TypeFloat, Float: float64(float32(0.2))}},
 	}
 
 	for want, got := range map[string]string{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -42,11 +43,11 @@ type rule struct {
 	timed       int        // the index in reader.timed of the field that SILENT watches, or -1
 
 	results results     // for the current batch; zero until sample needs them
-	values  []sql.Value // the buffer of sample
+	values  []col.Value // the buffer of sample
 }
 
 // results has the values of the expressions of a rule for a batch.
-type results struct{ when, until, scope *sql.Values }
+type results struct{ when, until, scope *col.Values }
 
 func invalid(format string, args ...any) error {
 	return meta.Errorf(errcode.Invalid, "Invalid parameters: "+format, args...)
@@ -73,7 +74,7 @@ func (r *reader) compileStatement(a meta.Alarm, q *sql.CreateAlarm, localTimes s
 		u.watchedSince = storedAt(a)
 	}
 
-	always := &sql.Literal{Value: sql.Bool(true)}
+	always := &sql.Literal{Value: col.Bool(true)}
 	when := cmp.Or[sql.Expr](q.When, always)
 	if q.Field != "" {
 		when = &sql.IsNull{X: &sql.Ref{Name: q.Field}, Not: true}
@@ -131,24 +132,24 @@ func (u *rule) compileCondition(e sql.Expr) (*expr.Expr, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t := x.Column.Type; t != sql.TypeBool && !t.Numeric() {
+	if t := x.Column.Type; t != col.TypeBool && !t.Numeric() {
 		return nil, invalid("%s is no condition: compare it with a value", sql.Brief(e))
 	}
 	return env.CompileCondition(e, u.resolve)
 }
 
 // resolve implements expr.Scope. It refuses all that would make a replay of the same rows differ.
-func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
+func (u *rule) resolve(e sql.Expr) (index int, _ col.Column, _ error) {
 	r := u.reader
 	if call, ok := e.(*sql.Call); ok && slices.Contains([]string{"now", "today", "rand"}, call.Name) {
-		return 0, sql.Column{}, invalid("an alarm cannot use %s: its condition reads only fields and tags; for time use FOR or SILENT", e)
+		return 0, col.Column{}, invalid("an alarm cannot use %s: its condition reads only fields and tags; for time use FOR or SILENT", e)
 	}
 	ref, ok := e.(*sql.Ref)
 	if !ok {
-		return -1, sql.Column{}, nil
+		return -1, col.Column{}, nil
 	}
 
-	named := func(c sql.Column) bool { return c.Name == ref.Name }
+	named := func(c col.Column) bool { return c.Name == ref.Name }
 	fields := r.table.schema.Columns[1:]
 	in := input{tag: slices.IndexFunc(r.tags, named)}
 	if field := slices.IndexFunc(fields, named); field >= 0 {
@@ -156,9 +157,9 @@ func (u *rule) resolve(e sql.Expr) (index int, _ sql.Column, _ error) {
 	} else if in.tag >= 0 {
 		in.Column = r.tags[in.tag]
 	} else if ref.Name == "silent" {
-		return 0, sql.Column{}, invalid("SILENT takes no condition and needs FOR, as in WHEN level SILENT FOR 15m: it watches all series")
+		return 0, col.Column{}, invalid("SILENT takes no condition and needs FOR, as in WHEN level SILENT FOR 15m: it watches all series")
 	} else {
-		return 0, sql.Column{}, meta.Errorf(errcode.ColumnName, "Invalid column name: %s is no field or tag: see DESCRIBE %s",
+		return 0, col.Column{}, meta.Errorf(errcode.ColumnName, "Invalid column name: %s is no field or tag: see DESCRIBE %s",
 			ref, u.alarm.Table)
 	}
 
@@ -216,7 +217,7 @@ func (u *rule) sample(b *batch, row int) (_ sample, isOut bool) {
 	return s, false
 }
 
-func truthAt(results *sql.Values, row int) truth {
+func truthAt(results *col.Values, row int) truth {
 	switch {
 	case results.Nulls.Get(row):
 		return unknown
@@ -245,13 +246,13 @@ func (u *rule) reading(cause sample) string {
 	return strings.Join(pairs, ", ")
 }
 
-func formatPair(name string, v sql.Value) string {
+func formatPair(name string, v col.Value) string {
 	switch {
-	case v.Type == sql.TypeFloat:
+	case v.Type == col.TypeFloat:
 		return fmt.Sprint(name, "=", float32(v.Float))
-	case v.Type == sql.TypeDouble:
+	case v.Type == col.TypeDouble:
 		return fmt.Sprint(name, "=", v.Float)
-	case v.Type.Storage() == sql.StoreBytes:
+	case v.Type.Storage() == col.StoreBytes:
 		return name + "=" + v.Text
 	}
 	return name + "=" + v.SQL()

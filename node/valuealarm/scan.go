@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -27,7 +28,7 @@ const (
 type table struct {
 	name        sql.TableName
 	schema      route.Schema
-	precision   sql.Precision
+	precision   col.Precision
 	dbCreatedAt instant // when its database was created
 }
 
@@ -39,7 +40,7 @@ type reader struct {
 	memory    *alloc.Allocator
 	allowance memory.Allowance // pays for memory
 
-	tags   []sql.Column // tbname, and then those of the schema
+	tags   []col.Column // tbname, and then those of the schema
 	inputs []input      // the columns of a batch
 	timed  []int        // the indexes of the inputs that SILENT watches
 
@@ -48,15 +49,15 @@ type reader struct {
 
 // An input is a field or tag that a condition reads.
 type input struct {
-	sql.Column
+	col.Column
 	tag int // its index in reader.tags, or noTag for a field
 }
 
 // A series is a child table during a scan.
 type series struct {
 	name      string
-	tags      []sql.Value // as in reader.tags
-	values    []sql.Value // as in reader.inputs; the last value of each
+	tags      []col.Value // as in reader.tags
+	values    []col.Value // as in reader.inputs; the last value of each
 	lastRowAt instant     // the time of its last row; zero if it has none
 
 	valueTimes []instant // as in reader.timed; the time of the last value of each, or zero
@@ -76,7 +77,7 @@ type batch struct {
 
 // withReader calls use with a reader whose memory counts like that of a statement.
 func (s *Service) withReader(ctx context.Context, t table, use func(*reader) error) (err error) {
-	tags := append([]sql.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
+	tags := append([]col.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
 	r := &reader{service: s, table: t, tags: tags, series: map[string]*series{}}
 	r.allowance = s.Memory.Allow(session.Account(), 0)
 	r.memory = alloc.From(ctx, &r.allowance)
@@ -131,7 +132,7 @@ func (r *reader) scan(ctx context.Context, filter string, from, to instant, visi
 }
 
 func (r *reader) newBatch() *batch {
-	var columns []sql.Column
+	var columns []col.Column
 	for _, in := range r.inputs {
 		columns = append(columns, in.Column)
 	}
@@ -173,10 +174,10 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t instant) (ma
 
 	all := map[string]*series{}
 	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.table.name, where(filter))
-	err := r.service.query(ctx, statement, func(row []sql.Value) {
+	err := r.service.query(ctx, statement, func(row []col.Value) {
 		s := r.newSeries(slices.Clone(row))
 		for _, v := range row {
-			r.memory.Charge(alloc.Size[sql.Value](1) + int64(len(v.Text)))
+			r.memory.Charge(alloc.Size[col.Value](1) + int64(len(v.Text)))
 		}
 		alloc.Put(r.memory, all, s.name, s)
 	})
@@ -192,9 +193,9 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t instant) (ma
 }
 
 // newSeries returns a series without rows. tags are as in reader.tags.
-func (r *reader) newSeries(tags []sql.Value) *series {
+func (r *reader) newSeries(tags []col.Value) *series {
 	s := &series{name: tags[0].Text, tags: tags}
-	s.values = alloc.Make[sql.Value](r.memory, len(r.inputs))
+	s.values = alloc.Make[col.Value](r.memory, len(r.inputs))
 	s.valueTimes = alloc.Make[instant](r.memory, len(r.timed))
 	for i, in := range r.inputs {
 		if in.tag != noTag {
@@ -214,7 +215,7 @@ func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, whe
 	for i, field := range r.timed {
 		statement := fmt.Sprintf("SELECT tbname, %s, LAST(%s) FROM %s %s PARTITION BY tbname",
 			quoteName(r.table.schema.Columns[0].Name), quoteName(r.inputs[field].Name), r.table.name, where)
-		err := r.service.query(ctx, statement, func(row []sql.Value) {
+		err := r.service.query(ctx, statement, func(row []col.Value) {
 			if s := all[row[0].Text]; s != nil && !row[2].IsNull() {
 				s.valueTimes[i] = instantIn(r.table.precision, row[1].Int)
 			}

@@ -12,9 +12,11 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -143,7 +145,7 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 func (s *Service) report(a meta.Alarm, spots blindSpots, err error) {
 	var reason string
 	if err != nil {
-		reason = sql.Truncate(err.Error(), textBytes)
+		reason = printable.Truncate(err.Error(), textBytes)
 	}
 
 	s.mu.Lock()
@@ -255,7 +257,7 @@ func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, err
 }
 
 // query runs a statement, and calls visit for each row. visit must not retain the slice.
-func (s *Service) query(ctx context.Context, statement string, visit func(row []sql.Value)) error {
+func (s *Service) query(ctx context.Context, statement string, visit func(row []col.Value)) error {
 	return s.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
 		for _, row := range (&route.Part{Columns: page.Columns, Rows: page.Rows}).AllRows() {
 			visit(row)

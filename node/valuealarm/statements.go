@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -96,7 +97,7 @@ func withWarning(list *route.Part, warning string) *route.Part {
 func (s *Service) definition(caller access.Session, q sql.CreateAlarm) (meta.Alarm, error) {
 	created := s.now()
 	if q.Since != "" {
-		since, err := sql.ParseTime(q.Since, caller.Zone, sql.Nanosecond)
+		since, err := sql.ParseTime(q.Since, caller.Zone, col.Nanosecond)
 		if err != nil {
 			return meta.Alarm{}, err
 		}
@@ -425,15 +426,15 @@ func (s *Service) limitedAccount(caller access.Session) string {
 	return caller.User
 }
 
-func countColumn(name string) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeBigInt, Length: sql.TypeBigInt.Width()}
+func countColumn(name string) col.Column {
+	return col.Column{Name: name, Type: col.TypeBigInt, Length: col.TypeBigInt.Width()}
 }
 
-func timeColumn(name string) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}
+func timeColumn(name string) col.Column {
+	return col.Column{Name: name, Type: col.TypeTimestamp, Length: col.TypeTimestamp.Width()}
 }
 
 // listedTime returns a value for timeColumn. Lists have times in milliseconds.
-func listedTime(t instant) sql.Value {
-	return sql.Value{Type: sql.TypeTimestamp, Int: t.in(sql.Millisecond)}
+func listedTime(t instant) col.Value {
+	return col.Value{Type: col.TypeTimestamp, Int: t.in(col.Millisecond)}
 }

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file has the type for times, and explains those that decide whether the past may change (A2).
@@ -64,12 +64,12 @@ const never instant = math.MaxInt64
 func instantOf(t time.Time) instant { return instant(t.UnixNano()) }
 
 // instantIn converts a timestamp of a database.
-func instantIn(precision sql.Precision, ts int64) instant {
+func instantIn(precision col.Precision, ts int64) instant {
 	return instant(ts * int64(precision.Unit()))
 }
 
 // in returns t as a timestamp of a database. It rounds toward zero.
-func (t instant) in(precision sql.Precision) int64 { return int64(t) / int64(precision.Unit()) }
+func (t instant) in(precision col.Precision) int64 { return int64(t) / int64(precision.Unit()) }
 
 func (t instant) time() time.Time { return time.Unix(0, int64(t)) }
 

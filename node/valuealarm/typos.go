@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -107,8 +108,8 @@ func textComparedWithNumber(condition sql.Expr, schema route.Schema) (name strin
 	}
 	check := func(operand sql.Expr, others ...sql.Expr) {
 		ref, ok := operand.(*sql.Ref)
-		isText := ok && slices.ContainsFunc(schema.Columns, func(c sql.Column) bool {
-			return c.Name == ref.Name && c.Type.Storage() == sql.StoreBytes
+		isText := ok && slices.ContainsFunc(schema.Columns, func(c col.Column) bool {
+			return c.Name == ref.Name && c.Type.Storage() == col.StoreBytes
 		})
 		if isText && slices.ContainsFunc(others, isNumber) {
 			name = cmp.Or(name, ref.Name)
@@ -136,7 +137,7 @@ func textComparedWithNumber(condition sql.Expr, schema route.Schema) (name strin
 func firstField(condition sql.Expr, schema route.Schema) (name string) {
 	sql.Walk(condition, func(e sql.Expr) bool {
 		ref, ok := e.(*sql.Ref)
-		isField := ok && slices.ContainsFunc(schema.Columns, func(c sql.Column) bool { return c.Name == ref.Name })
+		isField := ok && slices.ContainsFunc(schema.Columns, func(c col.Column) bool { return c.Name == ref.Name })
 		if isField && name == "" {
 			name = ref.Name
 		}

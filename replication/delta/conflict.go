@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -34,7 +34,7 @@ import (
 type Conflict struct {
 	Table   string
 	Columns []string // the timestamp is the first
-	Values  []sql.Value
+	Values  []col.Value
 	Written time.Time // by the clock of the origin cluster
 }
 
@@ -117,7 +117,7 @@ func (x *translation) checkConflict(
 	}
 
 	lost.Columns = slices.Insert(lost.Columns, 0, to.Schema.Time.Name)
-	lost.Values = slices.Insert(lost.Values, 0, sql.Value{Type: sql.TypeTimestamp, Int: ts})
+	lost.Values = slices.Insert(lost.Values, 0, col.Value{Type: col.TypeTimestamp, Int: ts})
 	for _, v := range lost.Values {
 		x.conflicts.bytes += op.ValueBytes + len(v.Text)
 	}

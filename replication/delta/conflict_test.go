@@ -7,6 +7,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -137,7 +138,7 @@ func TestBatchWithUnquotableNameIsRejected(t *testing.T) {
 		a, b := replica.NewSites(t, vnode.Config{})
 		a.Must(vtest.Exchange(a, b))
 		a.Exec(op.CreateStable{Name: "super", Columns: testrows.TableColumns(vtest.IntColumn("column"), vtest.IntColumn("v")), Tags: vtest.CreatePumps.Tags}, vtest.CreateSensor("table"),
-			op.Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
+			op.Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: col.Column{Name: "v"}, NewName: "renamed"}})
 		to := a.Sink(b)
 		batch, err := delta.Extract(a, to.Applied[0], a.Log.Entries[to.Applied[0]:], to)
 		a.Must(err)

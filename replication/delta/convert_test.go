@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -14,7 +15,7 @@ import (
 
 func TestConvertedColumnConverges(t *testing.T) {
 	convert, drop := vtest.ToDouble("st", "n"), vtest.AlterPumps(sql.AlterDrop, false, "n")
-	fraction := op.Insert{Tables: []op.TableRows{{Table: "p", Rows: vtest.Repeated(convert.Column, sql.Value{Float: 0.5}, 1, 3, 1)}}}
+	fraction := op.Insert{Tables: []op.TableRows{{Table: "p", Rows: vtest.Repeated(convert.Column, col.Value{Float: 0.5}, 1, 3, 1)}}}
 	convertK := vtest.ToDouble("st", "k")
 	addInt, addDouble := vtest.AlterPumps(sql.AlterAdd, false, "k"), vtest.AddColumn("st", true, convertK.Column)
 	for name, c := range map[string]struct {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -152,19 +153,19 @@ func TestPipeGolden(t *testing.T) {
 
 // deliverySeeds returns batches with a history of names, with all kinds of values, and with sparse blocks.
 func deliverySeeds(t testing.TB) [][]byte {
-	text := sql.Column{Name: "s", Type: sql.TypeNChar, Length: 8}
-	fields := []sql.Column{text, {Name: "f", Type: sql.TypeFloat}, {Name: "b", Type: sql.TypeBool}}
-	rows := sql.NewRows(fields, 0)
+	text := col.Column{Name: "s", Type: col.TypeNChar, Length: 8}
+	fields := []col.Column{text, {Name: "f", Type: col.TypeFloat}, {Name: "b", Type: col.TypeBool}}
+	rows := col.NewRows(fields, 0)
 	for i := range 20 {
 		rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i*i))
 		rows.Columns[0].AppendText([]string{"on", "öff"}[i%2])
-		rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeFloat, Float: float64(i) / 4})
-		rows.Columns[2].AppendValue([]sql.Value{{}, sql.Bool(true)}[i%2])
+		rows.Columns[1].AppendValue(col.Value{Type: col.TypeFloat, Float: float64(i) / 4})
+		rows.Columns[2].AppendValue([]col.Value{{}, col.Bool(true)}[i%2])
 	}
 	text.Name = "site"
-	using := &op.Using{Stable: "mixed", Tags: []sql.Value{{Type: text.Type, Text: "Köln"}}, TTLDays: 9}
+	using := &op.Using{Stable: "mixed", Tags: []col.Value{{Type: text.Type, Text: "Köln"}}, TTLDays: 9}
 	mixed := []op.Op{
-		op.CreateStable{Name: "mixed", Columns: append(vtest.CreatePumps.Columns[:1:1], fields...), Tags: []sql.Column{text}},
+		op.CreateStable{Name: "mixed", Columns: append(vtest.CreatePumps.Columns[:1:1], fields...), Tags: []col.Column{text}},
 		op.Insert{Tables: []op.TableRows{{Table: "m", Using: using, Rows: rows}}},
 	}
 	dropped := []op.Op{vtest.CreatePumps, vtest.Pump(1, 1, 1), vtest.AlterPumps(sql.AlterDrop, false, "v"), vtest.AlterPumps(sql.AlterDrop, true, vtest.CreatePumps.Tags[0].Name)}

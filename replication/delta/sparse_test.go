@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -44,7 +45,7 @@ func TestSparseBlocksReachTheSink(t *testing.T) {
 		model := vtest.NewSparseTable(rand.New(rand.NewPCG(uint64(seed), 3)), 80)
 		create := model.Create().(op.CreateStable)
 		a.Exec(create)
-		create.Columns = []sql.Column{create.Columns[0], create.Columns[3], create.Columns[50]}
+		create.Columns = []col.Column{create.Columns[0], create.Columns[3], create.Columns[50]}
 		b.Exec(create)
 		change := func(n int) {
 			for range n {
@@ -73,10 +74,10 @@ func TestLongSchemaIsSentOnce(t *testing.T) {
 	columns, ts := vtest.SensorFields(20_000), vtest.Now.UnixMilli()
 	insert := func() {
 		ts++
-		rows := vtest.Repeated(columns[20_001], sql.Value{Type: sql.TypeDouble, Float: 1}, 1, ts, 1)
+		rows := vtest.Repeated(columns[20_001], col.Value{Type: col.TypeDouble, Float: 1}, 1, ts, 1)
 		a.Exec(op.Insert{Tables: []op.TableRows{{Table: "n1", Rows: rows, Using: &op.Using{Stable: "opcua", Tags: vtest.Ints(1)}}}})
 	}
-	a.Exec(op.CreateStable{Name: "opcua", Columns: columns, Tags: []sql.Column{vtest.IntColumn("id")}})
+	a.Exec(op.CreateStable{Name: "opcua", Columns: columns, Tags: []col.Column{vtest.IntColumn("id")}})
 	insert()
 	a.Must(a.Ship(b))
 	var cache delta.TableCache

@@ -1,7 +1,7 @@
 package delta
 
 import (
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -33,7 +33,7 @@ type TableCache struct {
 type sentSchema struct {
 	schema  *catalog.Schema
 	digest  op.SchemaDigest
-	vgroups sql.Bitmap // of the sink, that it was sent to
+	vgroups col.Bitmap // of the sink, that it was sent to
 }
 
 // referenceTo returns the digest that can stand for def in a payload for a vgroup of the sink. If it

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
@@ -121,8 +121,8 @@ func worstInputs(t *testing.T) []attack {
 
 // emptyColumns returns a small backup frame that unpacks to 600,000 columns without rows.
 func emptyColumns(t *testing.T) string {
-	columns := slices.Repeat([]sql.Column{{Name: "c", Type: sql.TypeInt}}, 4000)
-	table := backup.Table{Name: "narrow", Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp}, Rows: sql.NewRows(columns, 0)}
+	columns := slices.Repeat([]col.Column{{Name: "c", Type: col.TypeInt}}, 4000)
+	table := backup.Table{Name: "narrow", Time: col.Column{Name: "ts", Type: col.TypeTimestamp}, Rows: col.NewRows(columns, 0)}
 	frame, err := backup.Pack(slices.Repeat([]backup.Table{table}, 150))
 	if err != nil {
 		t.Fatal(err)

@@ -45,14 +45,15 @@ func readLayers(t *testing.T) layers {
 
 // basePackages lists the packages that all other packages in layer 0 may import.
 var basePackages = []string{
-	"internal/alloc", "internal/errcode", "internal/id", "internal/network", "internal/printable", "internal/rate", "internal/textfile",
+	"internal/alloc", "internal/col", "internal/errcode", "internal/id",
+	"internal/network", "internal/printable", "internal/rate", "internal/textfile",
 }
 
 // forbiddenDeps holds rules that apply however the layers are arranged: a package must not depend
 // on any of those listed for it, even indirectly.
 var forbiddenDeps = map[string][]string{
 	"cmd/tarbitrator": {
-		module + "node", module + "mnode", module + "vnode", module + "internal/sql",
+		module + "node", module + "mnode", module + "vnode", module + "internal/col",
 		"github.com/dgraph-io/badger/v4", "github.com/vishvananda/netlink", module + "docs",
 	},
 	"arbitrator":       {module + "consensus", module + "vnode", module + "mnode"},
@@ -65,7 +66,7 @@ var forbiddenDeps = map[string][]string{
 	"node/query":       {module + "node/host", module + "node/data/backup"},
 	"consensus/peer":   {module + "consensus"},
 	"client":           {module},
-	"balance":          {module + "internal/wal", module + "vnode/store", module + "internal/sql", module + "internal/conf"},
+	"balance":          {module + "internal/wal", module + "vnode/store", module + "internal/col", module + "internal/conf"},
 }
 
 // allowedImporters lists, for some libraries and the embedded manual, the only packages that may import them.

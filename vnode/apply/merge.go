@@ -3,7 +3,7 @@ package apply
 import (
 	"cmp"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -126,7 +126,7 @@ func (a *applier) createRemoteTable(remote *op.TableState) {
 // storeTags sets the tag values of a table before it enters the catalog.
 func (a *applier) storeTags(t *catalog.Table, tags []op.TagState) {
 	s := t.Schema()
-	next := &catalog.TagValues{Values: make([]sql.Value, s.Slots()), Versions: make([]block.Version, s.Slots()), Set: a.pos}
+	next := &catalog.TagValues{Values: make([]col.Value, s.Slots()), Versions: make([]block.Version, s.Slots()), Set: a.pos}
 	for i, tag := range tags {
 		next.Values[s.Slot(i)], next.Versions[s.Slot(i)] = tag.Value, tag.Version
 	}

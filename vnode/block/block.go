@@ -3,7 +3,7 @@ package block
 import (
 	"encoding/binary"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -213,13 +213,13 @@ type directory struct {
 
 // parse decodes the directory that follows h. columns are the columns of the block's schema
 // version.
-func (dir *directory) parse(h *Header, columns []sql.Column) error {
+func (dir *directory) parse(h *Header, columns []col.Column) error {
 	return dir.parseEntries(h, columns, len(columns), true)
 }
 
 // parseEntries is parse for the first count columns. Without needAggregates, it leaves the aggregates
 // unspecified. They are most of a directory.
-func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, needAggregates bool) error {
+func (dir *directory) parseEntries(h *Header, columns []col.Column, count int, needAggregates bool) error {
 	d := unpack.Checked(h.Body)
 	if n := d.Uvarint(); n != uint64(len(columns)) {
 		return unpack.Corruptf("block has %d columns, but its schema has %d", n, len(columns))
@@ -244,7 +244,7 @@ func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, n
 			}
 		}
 
-		if c.HasAggregates && !needAggregates && columns[i].Type.Storage() == sql.StoreInts {
+		if c.HasAggregates && !needAggregates && columns[i].Type.Storage() == col.StoreInts {
 			d.Next(intAggregateBytes(d.Rest()))
 		} else if c.HasAggregates {
 			decodeAggregate(&d, c, columns[i].Type)
@@ -271,15 +271,15 @@ func (dir *directory) locateSections(h *Header) error {
 }
 
 // decodeAggregate decodes the output of appendIntAggregate or appendFloatAggregate.
-func decodeAggregate(d *unpack.Reader, c *ColumnHeader, t sql.Type) {
+func decodeAggregate(d *unpack.Reader, c *ColumnHeader, t col.Type) {
 	switch t.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		c.Min.Int = d.Varint()
 		c.Max.Int = c.Min.Int + int64(d.Uvarint())
 		c.First.Int = c.Min.Int + int64(d.Uvarint())
 		c.Last.Int = c.Min.Int + int64(d.Uvarint())
 		c.Sum.Int = d.Varint()
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		c.Min.Float, c.Max.Float = decodeDouble(d), decodeDouble(d)
 		c.First.Float, c.Last.Float = decodeDouble(d), decodeDouble(d)
 		c.Sum.Float = decodeDouble(d)

@@ -9,7 +9,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
@@ -18,8 +18,8 @@ import (
 )
 
 // randomRows returns n rows of testrows.AllColumns, including values that are hard to encode.
-func randomRows(rng *rand.Rand, n int) *sql.Rows {
-	r := sql.NewRows(testrows.AllColumns, n)
+func randomRows(rng *rand.Rand, n int) *col.Rows {
+	r := col.NewRows(testrows.AllColumns, n)
 	ts := rng.Int64N(1 << 41)
 	style := rng.IntN(6)
 	nullOne := 1 + rng.IntN(6)
@@ -38,21 +38,21 @@ func randomRows(rng *rand.Rand, n int) *sql.Rows {
 	return r
 }
 
-func randomValue(rng *rand.Rand, t sql.Type, style int) sql.Value {
-	v := sql.Value{Type: t}
+func randomValue(rng *rand.Rand, t col.Type, style int) col.Value {
+	v := col.Value{Type: t}
 	switch t.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		switch {
-		case t == sql.TypeBool:
+		case t == col.TypeBool:
 			v.Int = rng.Int64N(2)
 		case style%3 == 0:
 			v.Int = rng.Int64N(100)
-		case style%3 == 1 && t != sql.TypeInt:
+		case style%3 == 1 && t != col.TypeInt:
 			v.Int = int64(rng.Uint64())
 		default:
 			v.Int = int64(int32(rng.Uint32()))
 		}
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		switch rng.IntN(12 + 20*(style%2)) {
 		case 0:
 			v.Float = math.NaN()
@@ -69,7 +69,7 @@ func randomValue(rng *rand.Rand, t sql.Type, style int) sql.Value {
 		default:
 			v.Float = float64(rng.IntN(10000)) / 100
 		}
-		if t == sql.TypeFloat {
+		if t == col.TypeFloat {
 			v.Float = float64(float32(v.Float))
 		}
 	default:
@@ -81,12 +81,12 @@ func randomValue(rng *rand.Rand, t sql.Type, style int) sql.Value {
 	return v
 }
 
-func encode(r *sql.Rows, versions *RowVersions) []byte {
+func encode(r *col.Rows, versions *RowVersions) []byte {
 	return new(Encoder).Append(nil, r, 0, r.Len(), 3, versions)
 }
 
 // sameRows compares rows bit for bit, and returns an error for the first difference.
-func sameRows(got, want *sql.Rows) error {
+func sameRows(got, want *col.Rows) error {
 	if got.Len() != want.Len() {
 		return fmt.Errorf("got %d rows, want %d", got.Len(), want.Len())
 	}
@@ -105,24 +105,24 @@ func sameRows(got, want *sql.Rows) error {
 	return nil
 }
 
-func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *RowVersions, error) {
+func decodeAll(src []byte, columns []col.Column) (*col.Rows, *RowVersions, error) {
 	h, err := ParseHeader(src)
 	if err != nil {
 		return nil, nil, err
 	}
-	got, versions := sql.NewRows(columns, 0), &RowVersions{}
+	got, versions := col.NewRows(columns, 0), &RowVersions{}
 	err = new(Decoder).Decode(got, versions, &h, columns, identityProjection(len(columns)))
 	return got, versions, err
 }
 
 // decodeRange returns the rows in span of a block with testrows.AllColumns, with only one column.
-func decodeRange(src []byte, column int, span Range) (*sql.Rows, error) {
+func decodeRange(src []byte, column int, span Range) (*col.Rows, error) {
 	h, err := ParseHeader(src)
 	if err != nil {
 		return nil, err
 	}
 	all := testrows.AllColumns
-	decoded, got := sql.NewRows(all[column:column+1], 0), sql.NewRows(all[column:column+1], 0)
+	decoded, got := col.NewRows(all[column:column+1], 0), col.NewRows(all[column:column+1], 0)
 	lo, hi, err := new(Decoder).DecodeRange(decoded, &RowVersions{}, &h, all, Project([]int{column}, len(all)), span)
 	if err == nil {
 		got.Append(decoded, lo, hi)
@@ -138,8 +138,8 @@ func TestDecodeRange(t *testing.T) {
 		for j := range rows.Columns {
 			lo := min(rng.IntN(n+n/3), n-1) // often the last row
 			hi := lo + 1 + rng.IntN(n-lo)
-			want := sql.NewRows(testrows.AllColumns[j:j+1], 0)
-			want.Append(&sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
+			want := col.NewRows(testrows.AllColumns[j:j+1], 0)
+			want.Append(&col.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
 			got, err := decodeRange(src, j, Range{From: rows.Timestamps[lo], To: rows.Timestamps[hi-1] + 1})
 			if err == nil {
 				err = sameRows(got, want)
@@ -206,7 +206,7 @@ func TestBlockAggregates(t *testing.T) {
 func TestBlockSizes(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		rows  *sql.Rows
+		rows  *col.Rows
 		limit float64 // bytes per row
 	}{
 		{"sensor", testrows.Sensor(1000, 1_700_000_000_000, 0), 1.6},
@@ -226,7 +226,7 @@ func TestBlockSizes(t *testing.T) {
 // TestBlockGolden pins the block format: every newer version must read the blocks of older ones.
 func TestBlockGolden(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	for name, rows := range map[string]*sql.Rows{
+	for name, rows := range map[string]*col.Rows{
 		"sensor": testrows.Sensor(40, 1_700_000_000_000, 3),
 		"one":    testrows.Sensor(1, 1_700_000_000_000, 0),
 	} {
@@ -274,7 +274,7 @@ func TestOneRowBlockWithRowVersionsIsRejected(t *testing.T) {
 }
 
 func BenchmarkBlockEncode(b *testing.B) {
-	for name, rows := range map[string]*sql.Rows{
+	for name, rows := range map[string]*col.Rows{
 		"sensor": testrows.Sensor(1000, 1_700_000_000_000, 0),
 		"jitter": testrows.Sensor(1000, 1_700_000_000_000, 3),
 		"noisy":  testrows.Noisy(1000),
@@ -293,7 +293,7 @@ func BenchmarkBlockEncode(b *testing.B) {
 }
 
 func BenchmarkBlockDecode(b *testing.B) {
-	for name, rows := range map[string]*sql.Rows{
+	for name, rows := range map[string]*col.Rows{
 		"sensor": testrows.Sensor(1000, 1_700_000_000_000, 0),
 		"jitter": testrows.Sensor(1000, 1_700_000_000_000, 3),
 		"noisy":  testrows.Noisy(1000),
@@ -302,7 +302,7 @@ func BenchmarkBlockDecode(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			src := encode(rows, nil)
 			var d Decoder
-			dst, want := sql.NewRows(testrows.SensorColumns, 1000), identityProjection(2)
+			dst, want := col.NewRows(testrows.SensorColumns, 1000), identityProjection(2)
 			for b.Loop() {
 				h, err := ParseHeader(src)
 				if err == nil {
@@ -336,7 +336,7 @@ func TestCountOfNullsIsBounded(t *testing.T) {
 // FuzzSingleRow checks that the fast paths interpret a block as the general path does.
 func FuzzSingleRow(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	columns := []sql.Column{{Name: "n", Type: sql.TypeInt}, {Name: "v", Type: sql.TypeDouble}, {Name: "s", Type: sql.TypeVarchar, Length: 2}}
+	columns := []col.Column{{Name: "n", Type: col.TypeInt}, {Name: "v", Type: col.TypeDouble}, {Name: "s", Type: col.TypeVarchar, Length: 2}}
 	for _, text := range []string{"\x02ab", "\x03abc", "\x01ab", "\x02a", ""} {
 		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))
 	}
@@ -350,7 +350,7 @@ func FuzzSingleRow(tf *testing.F) {
 		f.Add([]byte{plainRow | flagNulls, 1, 9, nulls, 1, 0, 0})
 		f.Add([]byte{plainRow | flagNulls, 1, 9, nulls, 1, 0})
 	}
-	valuesOf := func(c []sql.Values) string {
+	valuesOf := func(c []col.Values) string {
 		return fmt.Sprint(c[0].Ints, c[1].Floats, string(c[2].Data), c[0].Nulls, c[1].Nulls, c[2].Nulls)
 	}
 	f.Fuzz(func(t *testing.T, block []byte) {
@@ -368,12 +368,12 @@ func FuzzSingleRow(tf *testing.F) {
 		if version, _ := SchemaVersion(block); version != uint64(head.SchemaVersion) {
 			t.Errorf("got schema version %d, want %d", version, head.SchemaVersion)
 		}
-		var rows sql.Rows
+		var rows col.Rows
 		for _, c := range columns {
-			rows.Columns = append(rows.Columns, sql.Values{Column: c})
+			rows.Columns = append(rows.Columns, col.Values{Column: c})
 		}
 		err := DecodeOneRow(&rows, nil, &head, columns, Project([]int{0, 1, 2}, 3))
-		fast := sql.NewRows(columns, 0).Columns
+		fast := col.NewRows(columns, 0).Columns
 		if ok := appendRowValues(fast, block[0], head.Body); ok != (err == nil) || ok && valuesOf(fast) != valuesOf(rows.Columns) {
 			t.Errorf("values: got %v, %v, want %v, %v", valuesOf(fast), ok, valuesOf(rows.Columns), err)
 		}
@@ -388,7 +388,7 @@ func FuzzSingleRow(tf *testing.F) {
 
 // A block with one partial row is normally only in the log, so vnode/testdata/store does not cover it.
 func TestPartialRowGolden(t *testing.T) {
-	rows := sql.NewRows(testrows.SensorColumns[1:], 1)
+	rows := col.NewRows(testrows.SensorColumns[1:], 1)
 	rows.Timestamps, rows.Columns[0].Ints = []int64{1_795_255_200_001}, []int64{7}
 	golden.CheckFormat(t, "block-part.golden", AppendOneRow(nil, &SparseRows{Rows: rows, Indexes: []int{1}}, 2, 0, 1))
 }
@@ -400,9 +400,9 @@ func TestNewerBlockReturnsErrNewer(t *testing.T) {
 }
 
 func TestDictionaryCodes(t *testing.T) {
-	columns := []sql.Column{{Name: "note", Type: sql.TypeVarchar, Length: 8}}
-	rows := sql.NewRows(columns, 0)
-	values := []sql.Value{{Type: sql.TypeVarchar, Text: "水位"}, {}, {Type: sql.TypeVarchar}, {Type: sql.TypeVarchar, Text: "low"}}
+	columns := []col.Column{{Name: "note", Type: col.TypeVarchar, Length: 8}}
+	rows := col.NewRows(columns, 0)
+	values := []col.Value{{Type: col.TypeVarchar, Text: "水位"}, {}, {Type: col.TypeVarchar}, {Type: col.TypeVarchar, Text: "low"}}
 	for i := range 200 {
 		rows.Timestamps = append(rows.Timestamps, int64(i))
 		rows.Columns[0].AppendValue(values[i*i/50%len(values)])
@@ -414,7 +414,7 @@ func TestDictionaryCodes(t *testing.T) {
 	if err := sameRows(got, rows); err != nil {
 		t.Fatal(err)
 	}
-	v, byCode := &got.Columns[0], map[uint8]sql.Value{}
+	v, byCode := &got.Columns[0], map[uint8]col.Value{}
 	for row, code := range v.Codes {
 		if other, seen := byCode[code]; seen && other != v.Value(row) {
 			t.Errorf("code %d stands for %s and %s", code, other.SQL(), v.Value(row).SQL())

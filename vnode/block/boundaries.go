@@ -1,6 +1,6 @@
 package block
 
-import "github.com/tarbitrator/tarbitrator/internal/sql"
+import "github.com/tarbitrator/tarbitrator/internal/col"
 
 // This file decides where a writer ends one block and starts the next. It limits the raw size of a
 // block, an estimate of its rows before compression. The code keeps no state.
@@ -19,16 +19,16 @@ const TargetBytes = MaxBytes / 2
 //
 // columns is the number of columns of the table, which may be more than rows has. Missing columns
 // count toward the size: they take little space in a block, but need memory once it is decoded.
-func Boundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
+func Boundaries(rows *col.Rows, columns int, maxSpan int64) []int {
 	boundaries := make([]int, 1, 2)
 	if rows.Len() == 0 {
 		return boundaries
 	}
 
 	fixed := minRowBytes(columns - len(rows.Columns)) // the raw size of a row without its texts
-	var texts []*sql.Values
+	var texts []*col.Values
 	for i := range rows.Columns {
-		if c := &rows.Columns[i]; c.Type.Storage() == sql.StoreBytes {
+		if c := &rows.Columns[i]; c.Type.Storage() == col.StoreBytes {
 			texts = append(texts, c)
 		} else {
 			fixed += 9 // 8 bytes for the number, and 1 for its NULL flag

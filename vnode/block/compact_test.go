@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-func encodeCompact(r *sql.Rows, versions *RowVersions) []byte {
+func encodeCompact(r *col.Rows, versions *RowVersions) []byte {
 	return (&Encoder{Compact: true}).Append(nil, r, 0, r.Len(), 3, versions)
 }
 
@@ -52,8 +52,8 @@ func shapedInts(rng *rand.Rand, n int) []int64 {
 }
 
 // shapedRows returns rows of testrows.AllColumns, and their versions, that are made of shapedInts.
-func shapedRows(rng *rand.Rand, n int) (*sql.Rows, *RowVersions) {
-	rows := sql.NewRows(testrows.AllColumns, n)
+func shapedRows(rng *rand.Rand, n int) (*col.Rows, *RowVersions) {
+	rows := col.NewRows(testrows.AllColumns, n)
 	for _, step := range shapedInts(rng, n) {
 		rows.Timestamps = append(rows.Timestamps, 1000*(1+step&0xff))
 	}
@@ -67,15 +67,15 @@ func shapedRows(rng *rand.Rand, n int) (*sql.Rows, *RowVersions) {
 	for j := range rows.Columns {
 		c, convert, hasNulls := &rows.Columns[j], toDouble[rng.IntN(len(toDouble))], rng.IntN(4) == 0
 		for _, v := range shapedInts(rng, n) {
-			value := sql.Value{Type: c.Type}
+			value := col.Value{Type: c.Type}
 			switch {
 			case hasNulls && rng.IntN(4) == 0:
-				value = sql.Value{}
-			case c.Type.Storage() == sql.StoreInts:
+				value = col.Value{}
+			case c.Type.Storage() == col.StoreInts:
 				value.Int = v
-			case c.Type == sql.TypeFloat:
+			case c.Type == col.TypeFloat:
 				value.Float = float64(float32(convert(v)))
-			case c.Type == sql.TypeDouble:
+			case c.Type == col.TypeDouble:
 				value.Float = convert(v)
 			default:
 				value.Text = "state"[:uint64(v)%6]
@@ -87,7 +87,7 @@ func shapedRows(rng *rand.Rand, n int) (*sql.Rows, *RowVersions) {
 }
 
 // checkCompactRoundTrip checks that a compact block returns rows bit for bit, as a whole and from row lo on.
-func checkCompactRoundTrip(t *testing.T, rows *sql.Rows, versions *RowVersions, lo int) {
+func checkCompactRoundTrip(t *testing.T, rows *col.Rows, versions *RowVersions, lo int) {
 	t.Helper()
 	src := encodeCompact(rows, versions)
 	got, gotVersions, err := decodeAll(src, testrows.AllColumns)
@@ -102,8 +102,8 @@ func checkCompactRoundTrip(t *testing.T, rows *sql.Rows, versions *RowVersions, 
 	}
 	hi := lo + 1 + (rows.Len()-lo)/3
 	for j := range rows.Columns {
-		want := sql.NewRows(testrows.AllColumns[j:j+1], 0)
-		want.Append(&sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
+		want := col.NewRows(testrows.AllColumns[j:j+1], 0)
+		want.Append(&col.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
 		got, err := decodeRange(src, j, Range{From: rows.Timestamps[lo], To: rows.Timestamps[hi-1] + 1})
 		if err == nil {
 			err = sameRows(got, want)
@@ -132,9 +132,9 @@ func FuzzCompactRoundTrip(tf *testing.F) {
 			for j := range rows.Columns {
 				switch c := &rows.Columns[j]; {
 				case c.Nulls.Get(row):
-				case c.Type == sql.TypeDouble:
+				case c.Type == col.TypeDouble:
 					c.Floats[row] = math.Float64frombits(pattern)
-				case c.Type.Storage() == sql.StoreInts:
+				case c.Type.Storage() == col.StoreInts:
 					c.Ints[row] = int64(pattern)
 				}
 			}
@@ -197,9 +197,9 @@ func TestCompactFormsNeedTheFlag(t *testing.T) {
 func TestCompactGolden(t *testing.T) {
 	const n, name = 400, "block-compact.golden"
 	rng := rand.New(rand.NewPCG(1, 1))
-	double := sql.Column{Type: sql.TypeDouble}
-	columns := []sql.Column{double, double, double, double, {Type: sql.TypeInt}}
-	rows, versions, count := sql.NewRows(columns, n), &RowVersions{}, int64(13_000)
+	double := col.Column{Type: col.TypeDouble}
+	columns := []col.Column{double, double, double, double, {Type: col.TypeInt}}
+	rows, versions, count := col.NewRows(columns, n), &RowVersions{}, int64(13_000)
 	for i := range int64(n) {
 		up := int64(rng.Uint64() % 4)
 		down := int64(rng.Uint64() % 4)
@@ -236,7 +236,7 @@ func TestCompactGolden(t *testing.T) {
 func BenchmarkCompact(b *testing.B) {
 	for _, s := range testrows.Signals {
 		rows := s.Rows(rand.New(rand.NewPCG(1, 1)), 2048, 1000)
-		columns := []sql.Column{rows.Columns[0].Column}
+		columns := []col.Column{rows.Columns[0].Column}
 		for name, e := range map[string]*Encoder{"plain": {}, "compact": {Compact: true}} {
 			src := e.Append(nil, rows, 0, rows.Len(), 1, nil)
 			run := func(operation string, do func()) {
@@ -249,7 +249,7 @@ func BenchmarkCompact(b *testing.B) {
 			}
 			run("encode", func() { src = e.Append(src[:0], rows, 0, rows.Len(), 1, nil) })
 			h, _ := ParseHeader(src)
-			dec, dst, want := new(Decoder), sql.NewRows(columns, 0), identityProjection(1)
+			dec, dst, want := new(Decoder), col.NewRows(columns, 0), identityProjection(1)
 			run("decode", func() {
 				if err := dec.Decode(dst, &RowVersions{}, &h, columns, want); err != nil {
 					b.Fatal(err)

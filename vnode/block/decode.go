@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -59,7 +59,7 @@ func Project(from []int, n int) Projection {
 //
 // versions receives the Version (time and cluster) of the write behind each row and value, which is
 // unrelated to the schema version. The caller sets versions.All, the default for the whole block.
-func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
+func (dec *Decoder) Decode(dst *col.Rows, versions *RowVersions, h *Header, columns []col.Column, want Projection) error {
 	const needAggregates = true // for AggregatesMatch
 	if err := dec.begin(dst, versions, h, columns, needAggregates); err != nil {
 		return err
@@ -82,7 +82,7 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 // DecodeRange is a faster Decode for a caller that needs only the values in span, which must overlap
 // the block. They become rows [lo, hi) of dst. The other rows of dst and the versions are unspecified.
 func (dec *Decoder) DecodeRange(
-	dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection, span Range,
+	dst *col.Rows, versions *RowVersions, h *Header, columns []col.Column, want Projection, span Range,
 ) (lo, hi int, err error) {
 	lastRowOnly := span.From == h.Last
 	if err := dec.begin(dst, versions, h, columns, lastRowOnly); err != nil {
@@ -107,7 +107,7 @@ func (dec *Decoder) DecodeRange(
 }
 
 // begin empties dst and versions, and parses the directory of the block if it has one.
-func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, needAggregates bool) error {
+func (dec *Decoder) begin(dst *col.Rows, versions *RowVersions, h *Header, columns []col.Column, needAggregates bool) error {
 	dst.Reset()
 	versions.Reset()
 	dec.expandedBytes = 0
@@ -122,7 +122,7 @@ func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, colum
 
 // lastRowFromDirectory appends the last row of the block to dst, which is empty, if the aggregates
 // determine it. Otherwise it leaves dst empty and returns false.
-func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, columns []sql.Column, want Projection) bool {
+func (dec *Decoder) lastRowFromDirectory(dst *col.Rows, h *Header, columns []col.Column, want Projection) bool {
 	for j, blockColumn := range want.From {
 		v := &dst.Columns[j]
 		if blockColumn < 0 || dec.dir.columns[blockColumn].Nulls == h.Rows {
@@ -133,7 +133,7 @@ func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, columns []sql
 		case !c.HasAggregates || c.Nulls > 0:
 			dst.Reset()
 			return false
-		case columns[blockColumn].Type.Storage() == sql.StoreInts:
+		case columns[blockColumn].Type.Storage() == col.StoreInts:
 			appendInt(v, c.Last.Int, columns[blockColumn].Type)
 		default:
 			v.Floats = append(v.Floats, c.Last.Float)
@@ -144,7 +144,7 @@ func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, columns []sql
 }
 
 // decodeColumns fills the columns of dst, which has the timestamps of the block.
-func (dec *Decoder) decodeColumns(dst *sql.Rows, versions *RowVersions, columns []sql.Column, want Projection, need rowRange) error {
+func (dec *Decoder) decodeColumns(dst *col.Rows, versions *RowVersions, columns []col.Column, want Projection, need rowRange) error {
 	rows := dst.Len()
 	for j, blockColumn := range want.From {
 		v := &dst.Columns[j]
@@ -191,7 +191,7 @@ func (dec *Decoder) parseSections(h *Header, s Schema) error {
 }
 
 // parseSectionsOf is parseSections for a block whose columns are known.
-func (dec *Decoder) parseSectionsOf(h *Header, columns []sql.Column) error {
+func (dec *Decoder) parseSectionsOf(h *Header, columns []col.Column) error {
 	if err := dec.dir.parse(h, columns); err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (dec *Decoder) decodeVersions(dst *RowVersions, rows int) error {
 }
 
 // decodeColumn appends one column of the block to v, which is empty.
-func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int, need rowRange) error {
+func (dec *Decoder) decodeColumn(v *col.Values, d unpack.Reader, c *ColumnHeader, stored col.Type, rows int, need rowRange) error {
 	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
 		return d.End()
@@ -253,14 +253,14 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 
 	need = rowRange{max(need.lo-c.Nulls, 0), min(need.hi, nonNull)} // NULLs are not stored
 	switch stored.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		v.Ints = Resize(v.Ints, rows)
 		dec.decodeIntColumn(&d, v.Ints[:nonNull], c.codec, need)
 		spreadOverNulls(v.Ints, nonNull, v.Nulls)
-		if v.Type == sql.TypeDouble {
+		if v.Type == col.TypeDouble {
 			convertInts(v, stored)
 		}
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
 		dec.decodeFloatColumn(&d, v.Floats[:nonNull], c.codec, stored, need)
 		spreadOverNulls(v.Floats, nonNull, v.Nulls)
@@ -281,14 +281,14 @@ func (dec *Decoder) decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8, 
 	}
 }
 
-func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type, need rowRange) {
+func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uint8, t col.Type, need rowRange) {
 	if codec >= codecDecimals32 && !dec.dir.compact {
 		d.Invalid("unexpected floating-point codec")
 		return
 	}
 	switch codec {
 	case codecDecimals:
-		dec.decodeDecimals(d, dst, t == sql.TypeFloat, need)
+		dec.decodeDecimals(d, dst, t == col.TypeFloat, need)
 	case codecDecimals32:
 		dec.decodeDecimals(d, dst, true, need)
 	case codecBits:
@@ -363,7 +363,7 @@ const maxTextBytes = 64 << 20
 
 // decodeTextColumn appends rows texts to v, whose NULL bitmap is already set. d holds the texts of the
 // rows that are not NULL, and nonNull is their number.
-func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, nonNull int) {
+func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *col.Values, codec uint8, rows, nonNull int) {
 	dec.ints = Resize(dec.ints, nonNull)
 	dec.texts = dec.texts[:0]
 	switch codec {
@@ -396,7 +396,7 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 }
 
 // decodeDictionary is decodeTextColumn for codecDictionary. It also sets v.Codes.
-func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonNull int) {
+func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *col.Values, rows, nonNull int) {
 	texts := make([][]byte, d.ListLen(1))
 	for i := range texts {
 		texts[i] = d.Prefixed()
@@ -434,7 +434,7 @@ func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonN
 
 // DecodeOneRow appends the row of a one-row block to dst. If a wanted value may be absent,
 // versions must be non-nil and describe only this row.
-func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
+func DecodeOneRow(dst *col.Rows, versions *RowVersions, h *Header, columns []col.Column, want Projection) error {
 	d := unpack.Checked(h.Body)
 	dst.Timestamps = append(dst.Timestamps, h.First)
 	var nulls, absent []byte
@@ -464,11 +464,11 @@ func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql
 			continue
 		}
 		switch c.Type.Storage() {
-		case sql.StoreInts:
+		case col.StoreInts:
 			if n := d.Varint(); into >= 0 {
 				appendInt(&dst.Columns[into], n, c.Type)
 			}
-		case sql.StoreFloats:
+		case col.StoreFloats:
 			if x := decodeDouble(&d); into >= 0 {
 				dst.Columns[into].Floats = append(dst.Columns[into].Floats, x)
 			}
@@ -485,7 +485,7 @@ func hasBit(set []byte, i int) bool { return i>>3 < len(set) && set[i>>3]&(1<<(i
 
 // spreadOverNulls moves the first n values to the rows that are not NULL, and zeroes the other rows.
 // Exactly n rows must not be NULL. It works backwards, so it overwrites no value that has yet to move.
-func spreadOverNulls[T int64 | float64](values []T, n int, nulls sql.Bitmap) {
+func spreadOverNulls[T int64 | float64](values []T, n int, nulls col.Bitmap) {
 	for row := len(values) - 1; row >= n; row-- {
 		if nulls.Get(row) {
 			values[row] = 0
@@ -507,7 +507,7 @@ func Resize[T any](s []T, n int) []T {
 // AggregatesMatch reports whether the aggregates stored for column i of the last decoded block, if any,
 // are those of its values v. They must agree, because a query may read the aggregates on one replica
 // and the values on another.
-func (dec *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
+func (dec *Decoder) AggregatesMatch(i int, v *col.Values) bool {
 	c := &dec.dir.columns[i]
 	if !c.HasAggregates {
 		return true
@@ -518,7 +518,7 @@ func (dec *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
 	switch {
 	case nulls == v.Len():
 		return false
-	case v.Type.Storage() == sql.StoreInts:
+	case v.Type.Storage() == col.StoreInts:
 		values := nonNullValues(&dec.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
 		low, high := minMax(values)
 		encoded = appendIntAggregate(scratch[:0], values, low, high)
@@ -533,7 +533,7 @@ func (dec *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
 
 // ParseDirectory decodes the first count entries in the directory of a block that is not in the one-row
 // form. columns are those of its schema version. The result is valid until dec is used again.
-func (dec *Decoder) ParseDirectory(h *Header, columns []sql.Column, count int) ([]ColumnHeader, error) {
+func (dec *Decoder) ParseDirectory(h *Header, columns []col.Column, count int) ([]ColumnHeader, error) {
 	err := dec.dir.parseEntries(h, columns, count, true)
 	return dec.dir.columns, err
 }

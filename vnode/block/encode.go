@@ -5,7 +5,7 @@ import (
 	"math"
 	"math/bits"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -40,7 +40,7 @@ type Encoder struct {
 // Append appends rows [from, to) as one block. There must be 1 to MaxRows rows, with
 // strictly increasing timestamps and the columns of the given schema version. versions holds the
 // versions of these rows, or is nil.
-func (e *Encoder) Append(dst []byte, rows *sql.Rows, from, to int, schema uint32, versions *RowVersions) []byte {
+func (e *Encoder) Append(dst []byte, rows *col.Rows, from, to int, schema uint32, versions *RowVersions) []byte {
 	return e.AppendSparseRows(dst, &SparseRows{Rows: rows}, len(rows.Columns), from, to, schema, versions)
 }
 
@@ -116,7 +116,7 @@ func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
 // The body holds the versions of the values if they differ from those of the rows, a bitmap if only
 // some values are NULL, and then the other values. The directory entry holds the codec with its
 // flags, the length of the body, and any NULL count and aggregates.
-func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersions, j int) {
+func (e *Encoder) appendValues(v *col.Values, from, to int, versions *RowVersions, j int) {
 	nulls := countNulls(v.Nulls, from, to)
 	bodyStart, cellVersions := len(e.bodies), versions.Column(j)
 	if allAbsent(cellVersions) {
@@ -139,10 +139,10 @@ func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersion
 	switch storage := v.Type.Storage(); {
 	case nulls == to-from:
 		codec = codecAllNull
-	case storage == sql.StoreInts:
+	case storage == col.StoreInts:
 		codec, aggregates = e.appendIntColumn(nonNullValues(&e.ints, v.Ints, v.Nulls, from, to, nulls), aggregates, v.Type)
-	case storage == sql.StoreFloats:
-		isFloat32 := v.Type == sql.TypeFloat
+	case storage == col.StoreFloats:
+		isFloat32 := v.Type == col.TypeFloat
 		codec, aggregates = e.appendFloatColumn(nonNullValues(&e.floats, v.Floats, v.Nulls, from, to, nulls), aggregates, isFloat32)
 	default:
 		codec = e.appendTextColumn(v, from, to)
@@ -175,7 +175,7 @@ func (e *Encoder) appendAbsent(columns, rows int) {
 
 // nonNullValues returns the non-NULL values of rows [from, to). nullCount is the number of NULLs. If it
 // is zero, the result is a subslice of values. Otherwise it is a copy in scratch.
-func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, nullCount int) []T {
+func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls col.Bitmap, from, to, nullCount int) []T {
 	if nullCount == 0 {
 		return values[from:to]
 	}
@@ -191,10 +191,10 @@ func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap
 
 // appendIntColumn appends values to e.bodies, and their aggregates, if any, to the given slice. It
 // returns the codec and that slice.
-func (e *Encoder) appendIntColumn(values []int64, aggregates []byte, t sql.Type) (codec byte, _ []byte) {
+func (e *Encoder) appendIntColumn(values []int64, aggregates []byte, t col.Type) (codec byte, _ []byte) {
 	low, high := minMax(values)
 	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
-	ordersAsInt64 := t != sql.TypeUBigInt || low >= 0 || high < 0
+	ordersAsInt64 := t != col.TypeUBigInt || low >= 0 || high < 0
 	if len(values) >= AggregateRows && ordersAsInt64 {
 		aggregates = appendIntAggregate(aggregates, values, low, high)
 	}
@@ -347,7 +347,7 @@ const maxDictionary = 64
 
 // appendTextColumn appends the non-NULL texts of rows [from, to) to e.bodies: as a dictionary if few
 // are distinct, and otherwise as packed lengths followed by the bytes.
-func (e *Encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
+func (e *Encoder) appendTextColumn(v *col.Values, from, to int) (codec byte) {
 	lengths := e.ints[:0]
 	total := 0
 	for i := from; i < to; i++ {
@@ -373,7 +373,7 @@ func (e *Encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
 
 // appendDictionary appends the texts with dictionary encoding. If there are too many distinct
 // texts, it appends nothing and returns false.
-func (e *Encoder) appendDictionary(v *sql.Values, from, to int) bool {
+func (e *Encoder) appendDictionary(v *col.Values, from, to int) bool {
 	if e.dictIndex == nil {
 		e.dictIndex = make(map[string]int64)
 	}
@@ -417,7 +417,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 
 	if p.isPartial(columns) {
 		dst[start] = formatPartial | flagOneRow
-		dst = p.appendColumnBitmap(dst, columns, func(*sql.Values) bool { return true }) // the absent columns
+		dst = p.appendColumnBitmap(dst, columns, func(*col.Values) bool { return true }) // the absent columns
 	}
 	nulls := false
 	for i := range rows.Columns {
@@ -425,7 +425,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 	}
 	if nulls {
 		dst[start] |= flagNulls
-		dst = p.appendColumnBitmap(dst, columns, func(c *sql.Values) bool { return !c.Nulls.Get(row) })
+		dst = p.appendColumnBitmap(dst, columns, func(c *col.Values) bool { return !c.Nulls.Get(row) })
 	}
 
 	for i := range rows.Columns {
@@ -434,9 +434,9 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 			continue
 		}
 		switch c.Type.Storage() {
-		case sql.StoreInts:
+		case col.StoreInts:
 			dst = binary.AppendVarint(dst, c.Ints[row])
-		case sql.StoreFloats:
+		case col.StoreFloats:
 			dst = appendDouble(dst, c.Floats[row])
 		default:
 			dst = unpack.AppendPrefixed(dst, c.Bytes(row))
@@ -446,7 +446,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 }
 
 // countNulls returns the number of NULLs in rows [from, to).
-func countNulls(nulls sql.Bitmap, from, to int) int {
+func countNulls(nulls col.Bitmap, from, to int) int {
 	if len(nulls) == 0 {
 		return 0
 	}
@@ -460,7 +460,7 @@ func countNulls(nulls sql.Bitmap, from, to int) int {
 }
 
 // appendNulls appends the NULL bitmap of rows [from, to), one bit per row.
-func appendNulls(dst []byte, nulls sql.Bitmap, from, to int) []byte {
+func appendNulls(dst []byte, nulls col.Bitmap, from, to int) []byte {
 	at := len(dst)
 	dst = append(dst, make([]byte, (to-from+7)/8)...)
 	for i := from; i < to; i++ {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -18,14 +18,14 @@ import (
 // This file tests the limits of docs/internals/format/block.md from both sides.
 
 var (
-	intColumn    = sql.Column{Name: "n", Type: sql.TypeBigInt}
-	doubleColumn = sql.Column{Name: "v", Type: sql.TypeDouble}
-	textColumn   = sql.Column{Name: "s", Type: sql.TypeVarchar}
+	intColumn    = col.Column{Name: "n", Type: col.TypeBigInt}
+	doubleColumn = col.Column{Name: "v", Type: col.TypeDouble}
+	textColumn   = col.Column{Name: "s", Type: col.TypeVarchar}
 )
 
 // rowsOf returns n rows with one column, whose timestamps start at zero.
-func rowsOf(c sql.Column, n int, value func(row int) sql.Value) *sql.Rows {
-	rows := sql.NewRows([]sql.Column{c}, n)
+func rowsOf(c col.Column, n int, value func(row int) col.Value) *col.Rows {
+	rows := col.NewRows([]col.Column{c}, n)
 	for row := range n {
 		rows.Timestamps = append(rows.Timestamps, int64(row))
 		rows.Columns[0].AppendValue(value(row))
@@ -33,14 +33,14 @@ func rowsOf(c sql.Column, n int, value func(row int) sql.Value) *sql.Rows {
 	return rows
 }
 
-func intRows(n int) *sql.Rows {
-	return rowsOf(intColumn, n, func(row int) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: int64(row)} })
+func intRows(n int) *col.Rows {
+	return rowsOf(intColumn, n, func(row int) col.Value { return col.Value{Type: col.TypeBigInt, Int: int64(row)} })
 }
 
 // textRows returns rows that cycle through some distinct texts of one length.
-func textRows(n, distinct, length int) *sql.Rows {
-	return rowsOf(textColumn, n, func(row int) sql.Value {
-		return sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat(string(rune('0'+row%distinct)), length)}
+func textRows(n, distinct, length int) *col.Rows {
+	return rowsOf(textColumn, n, func(row int) col.Value {
+		return col.Value{Type: col.TypeVarchar, Text: strings.Repeat(string(rune('0'+row%distinct)), length)}
 	})
 }
 
@@ -89,23 +89,23 @@ func TestColumnBodyLimits(t *testing.T) {
 	zeros, ones, twos, negative := []byte{0, 0}, []byte{0, 2}, []byte{0, 4}, []byte{0, 1} // packed lists of equal values
 	raw, cat := make([]byte, 8), slices.Concat[[]byte]
 	for name, c := range map[string]struct {
-		stored     sql.Type
+		stored     col.Type
 		codec      uint8
 		good, over []byte
 	}{
-		"bit width":          {sql.TypeInt, codecInts, cat([]byte{56, 0}, make([]byte, 14)), cat([]byte{57, 0}, make([]byte, 15))},
-		"integer exception":  {sql.TypeInt, codecInts, []byte{hasExceptions, 0, 1, 1, 1}, []byte{hasExceptions, 0, 1, 2, 1}},
-		"digits":             {sql.TypeDouble, codecDecimals, cat([]byte{15}, zeros), cat([]byte{16}, zeros)},
-		"decimal exception":  {sql.TypeDouble, codecDecimals, cat([]byte{hasExceptions, 0, 0, 1, 1}, raw), cat([]byte{hasExceptions, 0, 0, 1, 2}, raw)},
-		"level":              {sql.TypeDouble, codecLevels, cat([]byte{2}, zeros, ones), cat([]byte{2}, zeros, twos)},
-		"Gorilla window":     {sql.TypeDouble, codecGorilla, cat([]byte{0x83, 0x1f}, raw), cat([]byte{0x87, 0x1f}, raw)},
-		"text length":        {sql.TypeVarchar, codecTexts, cat(ones, []byte("ab")), cat(ones, []byte("a"))},
-		"negative length":    {sql.TypeVarchar, codecTexts, zeros, negative},
-		"dictionary index":   {sql.TypeVarchar, codecDictionary, cat([]byte{2, 0, 0}, ones), cat([]byte{2, 0, 0}, twos)},
-		"negative text code": {sql.TypeVarchar, codecDictionary, cat([]byte{1, 0}, zeros), cat([]byte{1, 0}, negative)},
+		"bit width":          {col.TypeInt, codecInts, cat([]byte{56, 0}, make([]byte, 14)), cat([]byte{57, 0}, make([]byte, 15))},
+		"integer exception":  {col.TypeInt, codecInts, []byte{hasExceptions, 0, 1, 1, 1}, []byte{hasExceptions, 0, 1, 2, 1}},
+		"digits":             {col.TypeDouble, codecDecimals, cat([]byte{15}, zeros), cat([]byte{16}, zeros)},
+		"decimal exception":  {col.TypeDouble, codecDecimals, cat([]byte{hasExceptions, 0, 0, 1, 1}, raw), cat([]byte{hasExceptions, 0, 0, 1, 2}, raw)},
+		"level":              {col.TypeDouble, codecLevels, cat([]byte{2}, zeros, ones), cat([]byte{2}, zeros, twos)},
+		"Gorilla window":     {col.TypeDouble, codecGorilla, cat([]byte{0x83, 0x1f}, raw), cat([]byte{0x87, 0x1f}, raw)},
+		"text length":        {col.TypeVarchar, codecTexts, cat(ones, []byte("ab")), cat(ones, []byte("a"))},
+		"negative length":    {col.TypeVarchar, codecTexts, zeros, negative},
+		"dictionary index":   {col.TypeVarchar, codecDictionary, cat([]byte{2, 0, 0}, ones), cat([]byte{2, 0, 0}, twos)},
+		"negative text code": {col.TypeVarchar, codecDictionary, cat([]byte{1, 0}, zeros), cat([]byte{1, 0}, negative)},
 	} {
 		decode := func(body []byte) error {
-			dec, values := Decoder{dir: directory{compact: true}}, sql.Values{Column: sql.Column{Type: c.stored}}
+			dec, values := Decoder{dir: directory{compact: true}}, col.Values{Column: col.Column{Type: c.stored}}
 			return dec.decodeColumn(&values, unpack.Checked(body), &ColumnHeader{codec: c.codec}, c.stored, 2, rowRange{0, 2})
 		}
 		if good, over := decode(c.good), decode(c.over); good != nil || !errors.Is(over, fault.ErrCorrupt) {
@@ -131,19 +131,19 @@ func TestPackedIntsOfEveryWidth(t *testing.T) {
 }
 
 func TestChoiceOfCodec(t *testing.T) {
-	floats := func(n int, value func(row int) float64) *sql.Rows {
-		return rowsOf(doubleColumn, n, func(row int) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: value(row)} })
+	floats := func(n int, value func(row int) float64) *col.Rows {
+		return rowsOf(doubleColumn, n, func(row int) col.Value { return col.Value{Type: col.TypeDouble, Float: value(row)} })
 	}
-	withExceptions := func(n int) *sql.Rows {
+	withExceptions := func(n int) *col.Rows {
 		rows := floats(32, func(int) float64 { return 1 })
 		copy(rows.Columns[0].Floats, slices.Repeat([]float64{math.MaxFloat64}, n))
 		return rows
 	}
-	unsigned := func(first int64) *sql.Rows {
-		return rowsOf(sql.Column{Type: sql.TypeUBigInt}, AggregateRows, func(row int) sql.Value { return sql.Value{Type: sql.TypeUBigInt, Int: first + int64(row%2)} })
+	unsigned := func(first int64) *col.Rows {
+		return rowsOf(col.Column{Type: col.TypeUBigInt}, AggregateRows, func(row int) col.Value { return col.Value{Type: col.TypeUBigInt, Int: first + int64(row%2)} })
 	}
 	for name, c := range map[string]struct {
-		rows       *sql.Rows
+		rows       *col.Rows
 		codec      uint8
 		aggregates bool
 	}{
@@ -188,7 +188,7 @@ func TestEachAggregateMustMatch(t *testing.T) {
 		}
 		forged.Int--
 	}
-	nulls := rowsOf(intColumn, AggregateRows, func(int) sql.Value { return sql.Value{} })
+	nulls := rowsOf(intColumn, AggregateRows, func(int) col.Value { return col.Value{} })
 	if dec.AggregatesMatch(0, &nulls.Columns[0]) {
 		t.Error("a column of NULLs has aggregates")
 	}
@@ -197,10 +197,10 @@ func TestEachAggregateMustMatch(t *testing.T) {
 func TestConvertedAggregatesAreExact(t *testing.T) {
 	const limit = 1 << 53 / MaxRows
 	for _, c := range []struct {
-		stored sql.Type
+		stored col.Type
 		value  int64
 		kept   bool
-	}{{sql.TypeBigInt, limit, true}, {sql.TypeBigInt, limit + 1, false}, {sql.TypeBigInt, -1, true}, {sql.TypeUBigInt, -1, false}} {
+	}{{col.TypeBigInt, limit, true}, {col.TypeBigInt, limit + 1, false}, {col.TypeBigInt, -1, true}, {col.TypeUBigInt, -1, false}} {
 		h := ColumnHeader{HasAggregates: true, Max: Scalar{Int: c.value}}
 		if h.ConvertAggregates(c.stored); h.HasAggregates != c.kept {
 			t.Errorf("%+v: got %+v", c, h)
@@ -211,7 +211,7 @@ func TestConvertedAggregatesAreExact(t *testing.T) {
 func TestBoundaries(t *testing.T) {
 	const half = TargetBytes/2 - 8 - 4 // the length of a text whose row is half of TargetBytes
 	for name, c := range map[string]struct {
-		rows    *sql.Rows
+		rows    *col.Rows
 		columns int
 		maxSpan int64
 		want    []int
@@ -232,20 +232,20 @@ func TestBoundaries(t *testing.T) {
 }
 
 // denseSchema is the Schema of the blocks of encode.
-type denseSchema []sql.Column
+type denseSchema []col.Column
 
-func (s denseSchema) Latest() (uint32, []sql.Column)           { return 3, s }
-func (s denseSchema) ColumnsAt(uint32) ([]sql.Column, error)   { return s, nil }
-func (denseSchema) ColumnAt(uint32, uint16) (sql.Column, bool) { return sql.Column{}, false }
+func (s denseSchema) Latest() (uint32, []col.Column)           { return 3, s }
+func (s denseSchema) ColumnsAt(uint32) ([]col.Column, error)   { return s, nil }
+func (denseSchema) ColumnAt(uint32, uint16) (col.Column, bool) { return col.Column{}, false }
 
 // The expected sizes follow the formulas in size.go.
 func TestDecodedSize(t *testing.T) {
 	const n, longest = AggregateRows, MaxBytes/AggregateRows - 10
-	withNull := rowsOf(textColumn, n+1, func(row int) sql.Value { return []sql.Value{{}, {Type: sql.TypeVarchar, Text: "abc"}}[min(row, 1)] })
+	withNull := rowsOf(textColumn, n+1, func(row int) col.Value { return []col.Value{{}, {Type: col.TypeVarchar, Text: "abc"}}[min(row, 1)] })
 	absent := &RowVersions{All: Oldest}
 	absent.EnsureCells(0, n+1)[0] = Absent
 	for name, c := range map[string]struct {
-		rows         *sql.Rows
+		rows         *col.Rows
 		versions     *RowVersions
 		texts, cells int
 	}{

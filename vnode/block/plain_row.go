@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -77,15 +77,15 @@ func (h *Header) Parse(block []byte) (err error) {
 }
 
 // ValidPlainRow reports whether the body of a plainRow block has exactly one valid value per column.
-func ValidPlainRow(body []byte, columns []sql.Column) bool {
+func ValidPlainRow(body []byte, columns []col.Column) bool {
 	d := unpack.Checked(body)
 	for i := range columns {
 		switch c := &columns[i]; c.Type.Storage() {
-		case sql.StoreInts:
+		case col.StoreInts:
 			if !c.Type.HoldsInt(d.Varint()) {
 				return false
 			}
-		case sql.StoreFloats:
+		case col.StoreFloats:
 			if !c.Type.HoldsFloat(decodeDouble(&d)) {
 				return false
 			}
@@ -101,7 +101,7 @@ func ValidPlainRow(body []byte, columns []sql.Column) bool {
 // DecodePlainRows appends rows to dst and versions, which are empty. dst has the columns of the first row.
 // All rows must be plain apart from NULLs and a column list, and have the same schema version and list.
 // Otherwise it leaves dst and versions empty and returns false.
-func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, origin id.Cluster) (ok bool) {
+func DecodePlainRows(dst *col.Rows, versions *RowVersions, rows []store.Row, origin id.Cluster) (ok bool) {
 	prefix := plainPrefix(rows[0].Data)
 	if prefix == nil {
 		return false
@@ -140,7 +140,7 @@ func plainPrefix(block []byte) []byte {
 // appendRowValues appends the body of a single row to columns, and reports whether it is well formed.
 // flags is the first byte of its block, which must have no absent values. Every replica runs it for every
 // row, so it avoids the overhead of an unpack.Reader.
-func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
+func appendRowValues(columns []col.Values, flags byte, body []byte) bool {
 	nullBytes := 0
 	if flags&flagNulls != 0 {
 		nullBytes = (len(columns) + 7) / 8
@@ -158,7 +158,7 @@ func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
 		}
 
 		storage, digits := c.Type.Storage(), 0
-		if storage == sql.StoreFloats && len(body) > 0 {
+		if storage == col.StoreFloats && len(body) > 0 {
 			digits, body = int(body[0]), body[1:]
 		}
 		if digits == rawDouble && len(body) >= 8 {
@@ -173,9 +173,9 @@ func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
 		}
 		body = body[n:]
 		switch {
-		case storage == sql.StoreInts:
+		case storage == col.StoreInts:
 			c.Ints = append(c.Ints, unzigzag(x))
-		case storage == sql.StoreFloats:
+		case storage == col.StoreFloats:
 			c.Floats = append(c.Floats, float64(unzigzag(x))/powersOfTen[digits])
 		case x > uint64(len(body)):
 			return false

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -40,11 +40,11 @@ const (
 // Schema supplies the columns of a table, without the timestamp.
 type Schema interface {
 	// Latest returns the newest schema version and its columns.
-	Latest() (version uint32, columns []sql.Column)
+	Latest() (version uint32, columns []col.Column)
 	// ColumnsAt returns the columns of a schema version.
-	ColumnsAt(version uint32) ([]sql.Column, error)
+	ColumnsAt(version uint32) ([]col.Column, error)
 	// ColumnAt returns the column with an ID, and whether a schema version has it.
-	ColumnAt(version uint32, id uint16) (sql.Column, bool)
+	ColumnAt(version uint32, id uint16) (col.Column, bool)
 }
 
 // Measure returns the decoded size of an untrusted block. It returns fault.ErrTooLarge if minRowBytes
@@ -149,7 +149,7 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	if err != nil {
 		return store.DecodedSize{}
 	}
-	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
+	isText := func(c col.Column) bool { return c.Type.Storage() == col.StoreBytes }
 	// Only a text column with at least AggregateRows rows can have a dictionary.
 	latest, columns := s.Latest()
 	hasAllColumns := h.SchemaVersion == latest && !h.Partial && !h.Sparse

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -34,7 +34,7 @@ func (t Target) isSparse(columns int) bool {
 }
 
 // Boundaries is the function Boundaries for blocks that Encoder.AppendFor will encode.
-func (t Target) Boundaries(rows *sql.Rows, maxSpan int64) []int {
+func (t Target) Boundaries(rows *col.Rows, maxSpan int64) []int {
 	if t.isSparse(len(rows.Columns)) {
 		return Boundaries(rows, len(rows.Columns), maxSpan)
 	}
@@ -78,7 +78,7 @@ func allAbsent(cells []Version) bool {
 
 // withoutAbsentColumns returns shallow copies of p and versions without the columns that are absent in all rows.
 func withoutAbsentColumns(p *SparseRows, versions *RowVersions) (*SparseRows, *RowVersions) {
-	kept, keptVersions := &SparseRows{Rows: &sql.Rows{Timestamps: p.Rows.Timestamps}}, *versions
+	kept, keptVersions := &SparseRows{Rows: &col.Rows{Timestamps: p.Rows.Timestamps}}, *versions
 	keptVersions.Cells = nil
 	for i := range p.Rows.Columns {
 		cells := versions.Column(i)
@@ -123,9 +123,9 @@ func IsSparse(block []byte) bool { return block[0]&formatSparse != 0 }
 
 // ListedColumns returns the IDs and the declarations of the columns of a sparse block. It fails if the
 // list is malformed, or has a column that the block's schema version lacks.
-func (h *Header) ListedColumns(s Schema) (ids []uint16, columns []sql.Column, _ error) {
+func (h *Header) ListedColumns(s Schema) (ids []uint16, columns []col.Column, _ error) {
 	ids = make([]uint16, 0, min(len(h.ColumnList), 16))
-	columns = make([]sql.Column, 0, cap(ids))
+	columns = make([]col.Column, 0, cap(ids))
 	var previous uint16
 	for d := unpack.Checked(h.ColumnList); len(d.Rest()) > 0; {
 		gap := d.Uvarint()
@@ -143,7 +143,7 @@ func (h *Header) ListedColumns(s Schema) (ids []uint16, columns []sql.Column, _ 
 }
 
 // columns returns the columns that the body of a block has.
-func (h *Header) columns(s Schema) ([]sql.Column, error) {
+func (h *Header) columns(s Schema) ([]col.Column, error) {
 	if !h.Sparse {
 		return s.ColumnsAt(h.SchemaVersion)
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -17,16 +17,16 @@ import (
 // columns use no memory, so the cost of a statement does not depend on the width of the table. A
 // column that a row does not name is absent, not NULL: an older value of it stays visible.
 type SparseRows struct {
-	Rows    *sql.Rows
+	Rows    *col.Rows
 	Indexes []int // ascending schema index of each column of Rows; nil if all are present
 	// absent marks, for each column, the rows that omit it. It is nil if no row omits one.
-	absent []sql.Bitmap
+	absent []col.Bitmap
 }
 
 // ArrangeRows sorts the columns of rows into the order of schema, the columns of their table, and checks
 // their types and row counts. If rows already has all columns in order, it is used unchanged. indexOf
 // returns the index in schema of a name, or -1.
-func ArrangeRows(schema []sql.Column, indexOf func(name string) int, rows *sql.Rows) (SparseRows, error) {
+func ArrangeRows(schema []col.Column, indexOf func(name string) int, rows *col.Rows) (SparseRows, error) {
 	same := len(schema) == len(rows.Columns)
 	for i := range rows.Columns {
 		same = same && rows.Columns[i].Name == schema[i].Name && rows.Columns[i].Len() == rows.Len()
@@ -47,7 +47,7 @@ func ArrangeRows(schema []sql.Column, indexOf func(name string) int, rows *sql.R
 }
 
 // selectColumns finds the schema index of each column that has values.
-func selectColumns(indexOf func(name string) int, rows *sql.Rows) (SparseRows, error) {
+func selectColumns(indexOf func(name string) int, rows *col.Rows) (SparseRows, error) {
 	indexes, usable := make([]int, len(rows.Columns)), true
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
@@ -69,7 +69,7 @@ func selectColumns(indexOf func(name string) int, rows *sql.Rows) (SparseRows, e
 	slices.SortFunc(order, func(a, b int) int { return indexes[a] - indexes[b] })
 
 	p := SparseRows{
-		Rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, 0, len(order))},
+		Rows:    &col.Rows{Timestamps: rows.Timestamps, Columns: make([]col.Values, 0, len(order))},
 		Indexes: make([]int, 0, len(order)),
 	}
 	for n, i := range order {
@@ -93,7 +93,7 @@ func (s *SparseRows) schemaIndex(i int) int {
 }
 
 // column returns the values of the column with a schema index, or nil if s lacks it.
-func (s *SparseRows) column(schemaIndex int) *sql.Values {
+func (s *SparseRows) column(schemaIndex int) *col.Values {
 	i, ok := schemaIndex, true
 	if s.Indexes != nil {
 		i, ok = slices.BinarySearch(s.Indexes, schemaIndex)
@@ -106,7 +106,7 @@ func (s *SparseRows) column(schemaIndex int) *sql.Values {
 
 // Slice returns rows [from, to) of s, whose rows must all name the same columns. It copies them into
 // the scratch rows, unless the range covers all of s.
-func (s *SparseRows) Slice(from, to int, scratch *sql.Rows) SparseRows {
+func (s *SparseRows) Slice(from, to int, scratch *col.Rows) SparseRows {
 	if to-from == s.Rows.Len() {
 		return *s
 	}
@@ -129,7 +129,7 @@ func (s *SparseRows) isAbsent(i, row int) bool {
 
 // appendColumnBitmap appends a bitmap with one bit for each of the schema's columns. A bit is clear if s
 // has the column and clearIf returns true for it, and set otherwise.
-func (s *SparseRows) appendColumnBitmap(dst []byte, columns int, clearIf func(*sql.Values) bool) []byte {
+func (s *SparseRows) appendColumnBitmap(dst []byte, columns int, clearIf func(*col.Values) bool) []byte {
 	at := len(dst)
 	for i := 0; i < columns; i += 8 {
 		dst = append(dst, byte(1<<min(8, columns-i)-1))
@@ -185,11 +185,11 @@ func (s *SparseRows) SortByTime() {
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(times[a], times[b]), a-b) })
 
-	sorted := &sql.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]sql.Values, len(s.Rows.Columns))}
+	sorted := &col.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]col.Values, len(s.Rows.Columns))}
 	for j := range sorted.Columns {
 		c, from := &sorted.Columns[j], &s.Rows.Columns[j]
 		c.Column = from.Column
-		var absent sql.Bitmap
+		var absent col.Bitmap
 		for lo, hi := 0, 0; lo < len(order); lo = hi {
 			row := order[lo]
 			for ; hi < len(order) && times[order[hi]] == times[row]; hi++ {
@@ -218,7 +218,7 @@ const (
 
 // ConcatRows concatenates the rows of list, using the union of their columns. It returns fault.ErrTooLarge
 // if that needs too many NULLs.
-func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
+func ConcatRows(list []SparseRows, schema []col.Column) (SparseRows, error) {
 	if len(list) == 1 {
 		return list[0], nil
 	}
@@ -237,7 +237,7 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 	slices.Sort(schemaIndexes)
 	schemaIndexes = slices.Compact(schemaIndexes)
 
-	columns := make([]sql.Column, len(schemaIndexes))
+	columns := make([]col.Column, len(schemaIndexes))
 	for i, at := range schemaIndexes {
 		columns[i] = schema[at]
 	}
@@ -246,7 +246,7 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 			"send them in several statements", fault.ErrTooLarge, rows, len(schemaIndexes))
 	}
 
-	all, absent := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
+	all, absent := col.NewRows(columns, rows), make([]col.Bitmap, len(columns))
 	for p := range list {
 		from := &list[p]
 		n := from.Rows.Len()
@@ -267,14 +267,14 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 
 // OmitNulls makes every NULL absent, so that it overwrites nothing.
 func (s *SparseRows) OmitNulls() {
-	s.absent = make([]sql.Bitmap, len(s.Rows.Columns))
+	s.absent = make([]col.Bitmap, len(s.Rows.Columns))
 	for i := range s.absent {
 		s.absent[i] = s.Rows.Columns[i].Nulls
 	}
 }
 
 // checkColumnValues checks that c has the type of want and one value for each row.
-func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
+func checkColumnValues(want col.Column, c *col.Values, rows int) error {
 	if c.Type != want.Type {
 		return fmt.Errorf("column %s is %s, not %s: %w", want.Name, want.Type, c.Type, fault.ErrWrongType)
 	}
@@ -285,7 +285,7 @@ func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
 }
 
 // CheckValues refuses values in rows [from, to) that do not fit their columns.
-func (s *SparseRows) CheckValues(schema []sql.Column, from, to int) error {
+func (s *SparseRows) CheckValues(schema []col.Column, from, to int) error {
 	for i := range s.Rows.Columns {
 		c := &schema[s.schemaIndex(i)]
 		if row, err := c.CheckValues(&s.Rows.Columns[i], from, to); err != nil {

@@ -7,26 +7,26 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // randomSparseRows returns count rows with a random subset of a schema's columns, in random order.
-func randomSparseRows(r *rand.Rand, live []sql.Column, from int64, count int) *sql.Rows {
-	rows := &sql.Rows{}
+func randomSparseRows(r *rand.Rand, live []col.Column, from int64, count int) *col.Rows {
+	rows := &col.Rows{}
 	for i := range count {
 		rows.Timestamps = append(rows.Timestamps, from+int64(i))
 	}
 	for _, at := range r.Perm(len(live))[:r.IntN(len(live)+1)] {
-		v := sql.Values{Column: live[at]}
+		v := col.Values{Column: live[at]}
 		for range count {
 			if r.IntN(4) == 0 {
 				v.AppendNull()
 				continue
 			}
 			n := r.Int64N(1000)
-			v.AppendValue(sql.Value{Type: v.Type, Int: n, Float: float64(n) / 8, Text: fmt.Sprint(n)})
+			v.AppendValue(col.Value{Type: v.Type, Int: n, Float: float64(n) / 8, Text: fmt.Sprint(n)})
 		}
 		rows.Columns = append(rows.Columns, v)
 	}
@@ -34,11 +34,11 @@ func randomSparseRows(r *rand.Rand, live []sql.Column, from int64, count int) *s
 }
 
 // appendWithNulls appends rows to dst, which has all columns. Missing columns are filled with NULL.
-func appendWithNulls(dst, rows *sql.Rows) {
+func appendWithNulls(dst, rows *col.Rows) {
 	dst.Timestamps = append(dst.Timestamps, rows.Timestamps...)
 	for i := range dst.Columns {
 		to := &dst.Columns[i]
-		at := slices.IndexFunc(rows.Columns, func(v sql.Values) bool { return v.Name == to.Name })
+		at := slices.IndexFunc(rows.Columns, func(v col.Values) bool { return v.Name == to.Name })
 		if at < 0 {
 			to.AppendNulls(rows.Len())
 		} else {
@@ -51,10 +51,10 @@ func appendWithNulls(dst, rows *sql.Rows) {
 // out NULL for the others, also if a statement names the table twice.
 func TestSparseRowsKeepTheirValues(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
+	columns := []col.Column{{Name: "ts", Type: col.TypeTimestamp}}
 	for i := range 19 {
-		kind := []sql.Type{sql.TypeBigInt, sql.TypeDouble, sql.TypeVarchar}[i%3]
-		columns = append(columns, sql.Column{Name: fmt.Sprint("c", i), Type: kind, Length: 8})
+		kind := []col.Type{col.TypeBigInt, col.TypeDouble, col.TypeVarchar}[i%3]
+		columns = append(columns, col.Column{Name: fmt.Sprint("c", i), Type: kind, Length: 8})
 	}
 	live := columns[1:]
 	for range sample.Size(2000, 200) {
@@ -63,7 +63,7 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		full := sql.NewRows(live, 0)
+		full := col.NewRows(live, 0)
 		appendWithNulls(full, first)
 		if r.IntN(2) == 0 {
 			second := randomSparseRows(r, live, 1000, 1+r.IntN(20))
@@ -89,14 +89,14 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 // A statement that names another column of a wide table in each row is refused, because every row
 // would be padded to all columns.
 func TestNullPaddingIsBounded(t *testing.T) {
-	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
+	columns := []col.Column{{Name: "ts", Type: col.TypeTimestamp}}
 	for i := range 4000 {
-		columns = append(columns, sql.Column{Name: fmt.Sprint("c", i), Type: sql.TypeBigInt})
+		columns = append(columns, col.Column{Name: fmt.Sprint("c", i), Type: col.TypeBigInt})
 	}
 	live := columns[1:]
 	var all []SparseRows
 	for i := range 4000 {
-		rows := &sql.Rows{Timestamps: []int64{int64(i)}, Columns: []sql.Values{{Column: live[i], Ints: []int64{1}}}}
+		rows := &col.Rows{Timestamps: []int64{int64(i)}, Columns: []col.Values{{Column: live[i], Ints: []int64{1}}}}
 		p, err := ArrangeRows(live, indexIn(live), rows)
 		if err != nil {
 			t.Fatal(err)
@@ -111,24 +111,24 @@ func TestNullPaddingIsBounded(t *testing.T) {
 	}
 }
 
-func indexIn(columns []sql.Column) func(string) int {
+func indexIn(columns []col.Column) func(string) int {
 	return func(name string) int {
-		return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
+		return slices.IndexFunc(columns, func(c col.Column) bool { return c.Name == name })
 	}
 }
 
 func TestArrangeRowsRefusals(t *testing.T) {
-	schema, n := []sql.Column{doubleColumn, intColumn}, intRows(1).Columns[0]
-	for want, columns := range map[error][]sql.Values{
+	schema, n := []col.Column{doubleColumn, intColumn}, intRows(1).Columns[0]
+	for want, columns := range map[error][]col.Values{
 		fault.ErrNoColumn:     {{Column: textColumn}},
-		fault.ErrWrongType:    {{Column: sql.Column{Name: "v", Type: sql.TypeBigInt}, Ints: n.Ints}},
+		fault.ErrWrongType:    {{Column: col.Column{Name: "v", Type: col.TypeBigInt}, Ints: n.Ints}},
 		fault.ErrBadStatement: {n, n},
 	} {
-		if _, err := ArrangeRows(schema, indexIn(schema), &sql.Rows{Timestamps: []int64{0}, Columns: columns}); !errors.Is(err, want) {
+		if _, err := ArrangeRows(schema, indexIn(schema), &col.Rows{Timestamps: []int64{0}, Columns: columns}); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}
-	p, err := ArrangeRows(schema, indexIn(schema), &sql.Rows{Timestamps: []int64{0}, Columns: []sql.Values{{Column: doubleColumn}, n}})
+	p, err := ArrangeRows(schema, indexIn(schema), &col.Rows{Timestamps: []int64{0}, Columns: []col.Values{{Column: doubleColumn}, n}})
 	if err != nil || !slices.Equal(p.Indexes, []int{1}) {
 		t.Errorf("a column without values: got the columns %v, %v, want it left out", p.Indexes, err)
 	}

@@ -5,20 +5,20 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 )
 
 // listedSchema is a Schema that has only the columns that the blocks of a test list.
-type listedSchema map[uint16]sql.Column
+type listedSchema map[uint16]col.Column
 
-func (listedSchema) Latest() (uint32, []sql.Column) { return 1, nil }
+func (listedSchema) Latest() (uint32, []col.Column) { return 1, nil }
 
-func (listedSchema) ColumnsAt(uint32) ([]sql.Column, error) { return nil, nil }
+func (listedSchema) ColumnsAt(uint32) ([]col.Column, error) { return nil, nil }
 
-func (s listedSchema) ColumnAt(_ uint32, id uint16) (sql.Column, bool) {
+func (s listedSchema) ColumnAt(_ uint32, id uint16) (col.Column, bool) {
 	c, ok := s[id]
 	return c, ok
 }
@@ -51,7 +51,7 @@ func FuzzSparseRoundTrip(tf *testing.F) {
 		rng, n := rand.New(rand.NewPCG(seed, 1)), 1+int(extraRows)
 		p, schema := &SparseRows{Rows: randomRows(rng, n)}, listedSchema{}
 		versions := &RowVersions{All: Version{HLCTime: 7 << HLCShift, Origin: 1}}
-		want, wantIDs, wantColumns := &sql.Rows{Timestamps: p.Rows.Timestamps}, []uint16{}, []int{}
+		want, wantIDs, wantColumns := &col.Rows{Timestamps: p.Rows.Timestamps}, []uint16{}, []int{}
 		for j, index := 0, -1; j < len(p.Rows.Columns); j++ {
 			index += 1 + rng.IntN(1<<rng.IntN(10))
 			p.Indexes = append(p.Indexes, index)
@@ -115,7 +115,7 @@ func FuzzSparseBlock(tf *testing.F) {
 	})
 }
 
-func decodeSparse(encoded []byte, s Schema, all Version) (*sql.Rows, *RowVersions, []uint16, error) {
+func decodeSparse(encoded []byte, s Schema, all Version) (*col.Rows, *RowVersions, []uint16, error) {
 	var dec Decoder
 	h, err := ParseHeader(encoded)
 	if err == nil {
@@ -128,6 +128,6 @@ func decodeSparse(encoded []byte, s Schema, all Version) (*sql.Rows, *RowVersion
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	rows, versions := sql.NewRows(columns, 0), &RowVersions{All: all}
+	rows, versions := col.NewRows(columns, 0), &RowVersions{All: all}
 	return rows, versions, ids, dec.Decode(rows, versions, &h, columns, identityProjection(len(columns)))
 }

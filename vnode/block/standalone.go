@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -34,7 +34,7 @@ func (h *Header) canDetach() bool { return h.Compact && !h.OneRow }
 
 // Detach converts a stored block with the given columns to a Standalone, without decoding it. v is
 // its VersionOf. ok is false if the block's form requires that its rows are encoded again.
-func (dec *Decoder) Detach(h *Header, v Version, columns []sql.Column) (_ Standalone, ok bool) {
+func (dec *Decoder) Detach(h *Header, v Version, columns []col.Column) (_ Standalone, ok bool) {
 	if !h.canDetach() {
 		return Standalone{}, false
 	}
@@ -47,7 +47,7 @@ func (dec *Decoder) Detach(h *Header, v Version, columns []sql.Column) (_ Standa
 
 // EncodeStandalone encodes rows [from, to) and their versions as a Standalone. They are at least two rows,
 // between adjacent results of Boundaries. e.Compact must be set.
-func (e *Encoder) EncodeStandalone(rows *sql.Rows, versions *RowVersions, from, to int, columns []sql.Column) (Standalone, error) {
+func (e *Encoder) EncodeStandalone(rows *col.Rows, versions *RowVersions, from, to int, columns []col.Column) (Standalone, error) {
 	part, _ := versions.Slice(from, to)
 	data := e.Append(AppendVersion(nil, part.All), rows, from, to, standaloneSchema, &part)
 	s, _, _, err := new(Decoder).parseStandalone(data, columns)
@@ -55,7 +55,7 @@ func (e *Encoder) EncodeStandalone(rows *sql.Rows, versions *RowVersions, from, 
 }
 
 // parseStandalone checks the form and the decoded size of an untrusted Standalone.
-func (dec *Decoder) parseStandalone(data []byte, columns []sql.Column) (s Standalone, h Header, v Version, err error) {
+func (dec *Decoder) parseStandalone(data []byte, columns []col.Column) (s Standalone, h Header, v Version, err error) {
 	d := unpack.Checked(data)
 	v = DecodeVersion(&d)
 	h, err = ParseHeader(d.Rest())
@@ -78,8 +78,8 @@ func (dec *Decoder) parseStandalone(data []byte, columns []sql.Column) (s Standa
 // DecodeStandalone returns the rows of an untrusted Standalone, the version of each, and its DecodedBytes.
 // columns excludes the timestamp. The caller must check the values and versions before it stores them.
 func (dec *Decoder) DecodeStandalone(
-	data []byte, columns []sql.Column,
-) (_ *sql.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error) {
+	data []byte, columns []col.Column,
+) (_ *col.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error) {
 	s, h, v, err := dec.parseStandalone(data, columns)
 	if err != nil {
 		return nil, nil, nil, 0, err
@@ -88,7 +88,7 @@ func (dec *Decoder) DecodeStandalone(
 	for i := range all {
 		all[i] = i
 	}
-	rows, versions := sql.NewRows(columns, 0), &RowVersions{All: v}
+	rows, versions := col.NewRows(columns, 0), &RowVersions{All: v}
 	if err := dec.Decode(rows, versions, &h, columns, Projection{From: all, To: all}); err != nil {
 		return nil, nil, nil, 0, err
 	}

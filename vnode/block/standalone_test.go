@@ -5,11 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func declarations(rows *sql.Rows) (columns []sql.Column) {
+func declarations(rows *col.Rows) (columns []col.Column) {
 	for _, c := range rows.Columns {
 		columns = append(columns, c.Column)
 	}
@@ -52,10 +52,10 @@ func TestDetachKeepsRowsAndVersions(t *testing.T) {
 }
 
 func TestHostileStandalonesAreRejected(t *testing.T) {
-	build := func(columns int, value sql.Value, times ...int64) *sql.Rows {
-		rows := &sql.Rows{Timestamps: times, Columns: make([]sql.Values, columns)}
+	build := func(columns int, value col.Value, times ...int64) *col.Rows {
+		rows := &col.Rows{Timestamps: times, Columns: make([]col.Values, columns)}
 		for j := range rows.Columns {
-			rows.Columns[j].Type = sql.TypeVarchar
+			rows.Columns[j].Type = col.TypeVarchar
 			for range times {
 				rows.Columns[j].AppendValue(value)
 			}
@@ -66,11 +66,11 @@ func TestHostileStandalonesAreRejected(t *testing.T) {
 	for i := range ascending {
 		ascending[i] = int64(i)
 	}
-	for reason, rows := range map[string]*sql.Rows{
-		"out of order":      build(1, sql.Value{}, 1, 3, 2, 4),
-		"2 is out of order": build(1, sql.Value{}, 1, 2, 2, 4),
-		"decodes to more":   build(1, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", 1000)}, ascending...),
-		"backup decodes":    build(240, sql.Value{}, ascending...),
+	for reason, rows := range map[string]*col.Rows{
+		"out of order":      build(1, col.Value{}, 1, 3, 2, 4),
+		"2 is out of order": build(1, col.Value{}, 1, 2, 2, 4),
+		"decodes to more":   build(1, col.Value{Type: col.TypeVarchar, Text: strings.Repeat("x", 1000)}, ascending...),
+		"backup decodes":    build(240, col.Value{}, ascending...),
 	} {
 		enc, versions := Encoder{Compact: true}, &RowVersions{}
 		if len(rows.Columns) > 1 {
@@ -89,7 +89,7 @@ func TestHostileStandalonesAreRejected(t *testing.T) {
 // FuzzStandalone checks that a block from a backup is rejected, or has one value for each row and column.
 func FuzzStandalone(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	var columns []sql.Column
+	var columns []col.Column
 	for seed := range uint64(8) {
 		rows, versions := shapedRows(rand.New(rand.NewPCG(seed, 1)), 100)
 		columns = declarations(rows)

@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -79,11 +80,11 @@ func (s *Schema) WithConversion(x sql.Alteration) (*Schema, fault.Code) {
 // Extend returns the schema after adding or widening columns and tags at the time now. It skips those
 // whose name is in use with another type or role. ok is false if the result exceeds the limits. Unlike
 // a series of WithAlteration, it takes linear time and starts at most one version.
-func (s *Schema) Extend(columns, tags []sql.Column, now hlc.Timestamp) (_ *Schema, ok bool) {
+func (s *Schema) Extend(columns, tags []col.Column, now hlc.Timestamp) (_ *Schema, ok bool) {
 	fields := s.fields()
 	indexes := indexByName(fields)
 	newIncarnation := s.Naming.newIncarnations(now)
-	extend := func(list []sql.Column, role Role) {
+	extend := func(list []col.Column, role Role) {
 		for _, c := range list {
 			switch i, known := indexes[c.Name]; {
 			case !known:
@@ -101,7 +102,7 @@ func (s *Schema) Extend(columns, tags []sql.Column, now hlc.Timestamp) (_ *Schem
 }
 
 // find returns the live column or tag with the given name, or nil.
-func (s *Schema) find(name string, tag bool) *sql.Column {
+func (s *Schema) find(name string, tag bool) *col.Column {
 	if tag {
 		if i := IndexOf(s.tags, name); i >= 0 {
 			return &s.tags[i]
@@ -123,8 +124,8 @@ func (s *Schema) hasName(name string) bool {
 }
 
 // IndexOf returns the index of the column with the given name, or -1.
-func IndexOf(columns []sql.Column, name string) int {
-	return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
+func IndexOf(columns []col.Column, name string) int {
+	return slices.IndexFunc(columns, func(c col.Column) bool { return c.Name == name })
 }
 
 // drop removes a column or tag. s must not be shared yet.

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -14,7 +15,7 @@ import (
 // before it uses the result.
 
 // AppendColumn appends the name, type, length and scale of a column.
-func AppendColumn(dst []byte, c sql.Column) []byte {
+func AppendColumn(dst []byte, c col.Column) []byte {
 	dst = unpack.AppendPrefixed(dst, c.Name)
 	dst = append(dst, byte(c.Type))
 	dst = binary.AppendUvarint(dst, uint64(c.Length))
@@ -22,19 +23,19 @@ func AppendColumn(dst []byte, c sql.Column) []byte {
 }
 
 // DecodeType reads a type. The result is valid even after an error, because the methods of
-// sql.Type index a table, and a decoder may call them before it checks d.
-func DecodeType(d *unpack.Reader) sql.Type {
-	t := sql.Type(d.Byte())
+// col.Type index a table, and a decoder may call them before it checks d.
+func DecodeType(d *unpack.Reader) col.Type {
+	t := col.Type(d.Byte())
 	if !t.Valid() {
 		d.Invalid("bad type")
-		return sql.TypeNull
+		return col.TypeNull
 	}
 	return t
 }
 
 // DecodeColumn reads the output of AppendColumn.
-func DecodeColumn(d *unpack.Reader) sql.Column {
-	c := sql.Column{Name: d.PrefixedText(), Type: DecodeType(d)}
+func DecodeColumn(d *unpack.Reader) col.Column {
+	c := col.Column{Name: d.PrefixedText(), Type: DecodeType(d)}
 	c.Length, c.Scale = int(d.Uvarint()&math.MaxInt32), int(d.Uvarint()&math.MaxInt32)
 	if len(c.Name) == 0 || len(c.Name) > MaxNameBytes {
 		d.Invalid("bad column")
@@ -43,7 +44,7 @@ func DecodeColumn(d *unpack.Reader) sql.Column {
 }
 
 // AppendColumns appends the number of columns, and then each column.
-func AppendColumns(dst []byte, columns []sql.Column) []byte {
+func AppendColumns(dst []byte, columns []col.Column) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(columns)))
 	for _, c := range columns {
 		dst = AppendColumn(dst, c)
@@ -55,8 +56,8 @@ func AppendColumns(dst []byte, columns []sql.Column) []byte {
 const minColumnBytes = 5
 
 // DecodeColumns reads the output of AppendColumns. It fails if there are more than limit columns.
-func DecodeColumns(d *unpack.Reader, limit int) []sql.Column {
-	columns := make([]sql.Column, d.Count(uint64(limit), minColumnBytes))
+func DecodeColumns(d *unpack.Reader, limit int) []col.Column {
+	columns := make([]col.Column, d.Count(uint64(limit), minColumnBytes))
 	for i := range columns {
 		columns[i] = DecodeColumn(d)
 	}
@@ -64,28 +65,28 @@ func DecodeColumns(d *unpack.Reader, limit int) []sql.Column {
 }
 
 // AppendValue appends a value, preceded by its type.
-func AppendValue(dst []byte, v sql.Value) []byte {
+func AppendValue(dst []byte, v col.Value) []byte {
 	dst = append(dst, byte(v.Type))
 	switch v.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		dst = binary.AppendVarint(dst, v.Int)
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		dst = binary.BigEndian.AppendUint64(dst, math.Float64bits(v.Float))
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		dst = unpack.AppendPrefixed(dst, v.Text)
 	}
 	return dst
 }
 
 // DecodeValue reads the output of AppendValue.
-func DecodeValue(d *unpack.Reader) sql.Value {
+func DecodeValue(d *unpack.Reader) col.Value {
 	v := borrowValue(d)
 	v.Text = strings.Clone(v.Text)
 	return v
 }
 
 // AppendValues appends the number of values, and then each value.
-func AppendValues(dst []byte, values []sql.Value) []byte {
+func AppendValues(dst []byte, values []col.Value) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(values)))
 	for _, v := range values {
 		dst = AppendValue(dst, v)
@@ -94,13 +95,13 @@ func AppendValues(dst []byte, values []sql.Value) []byte {
 }
 
 // DecodeValues reads the output of AppendValues. It fails if there are more than limit values.
-func DecodeValues(d *unpack.Reader, limit int) []sql.Value {
+func DecodeValues(d *unpack.Reader, limit int) []col.Value {
 	n := d.ListLen(1)
 	if n > limit {
 		d.Invalid("too many values")
 		return nil
 	}
-	values := make([]sql.Value, n)
+	values := make([]col.Value, n)
 	for i := range values {
 		values[i] = DecodeValue(d)
 	}

@@ -3,7 +3,7 @@ package catalog
 import (
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file lets a query of many pages distinguish expiry from the changes that could falsify its result.
@@ -37,7 +37,7 @@ func (s *Schema) Extends(old *Schema) bool {
 	if len(s.ids) < len(old.ids) || !slices.Equal(s.ids[:len(old.ids)], old.ids) {
 		return false
 	}
-	same := func(a, b sql.Column) bool { return a.Name == b.Name && a.Type == b.Type }
+	same := func(a, b col.Column) bool { return a.Name == b.Name && a.Type == b.Type }
 	return slices.EqualFunc(s.all[:len(old.all)], old.all, same) && s.KeepsTagsOf(old)
 }
 

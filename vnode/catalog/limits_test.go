@@ -5,21 +5,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
-func column(name string, t sql.Type) sql.Column { return withType(sql.Column{Name: name}, t) }
+func column(name string, t col.Type) col.Column { return withType(col.Column{Name: name}, t) }
 
-func varchar(name string, length int) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+func varchar(name string, length int) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: length}
 }
 
 // sampleSchema returns (ts TIMESTAMP, n INT, s VARCHAR(4)) TAGS (x INT, y INT), created at time 10.
 func sampleSchema() *Schema {
-	columns := []sql.Column{column("ts", sql.TypeTimestamp), column("n", sql.TypeInt), varchar("s", 4)}
-	return NewSchema(columns, []sql.Column{column("x", sql.TypeInt), column("y", sql.TypeInt)}, 1, 10)
+	columns := []col.Column{column("ts", col.TypeTimestamp), column("n", col.TypeInt), varchar("s", 4)}
+	return NewSchema(columns, []col.Column{column("x", col.TypeInt), column("y", col.TypeInt)}, 1, 10)
 }
 
 // decodeError returns the error of a decoder that must read all of src.
@@ -36,7 +37,7 @@ func TestLimits(t *testing.T) {
 		return decodeError(AppendColumn(nil, varchar(strings.Repeat("c", n), 1)), DecodeColumn)
 	}
 	values := func(n int) error {
-		return decodeError(AppendValues(nil, make([]sql.Value, n)), func(d *unpack.Reader) []sql.Value { return DecodeValues(d, 2) })
+		return decodeError(AppendValues(nil, make([]col.Value, n)), func(d *unpack.Reader) []col.Value { return DecodeValues(d, 2) })
 	}
 	ttl := func(days uint32) error {
 		return decodeError(TTL{Days: days}.Append(nil), func(d *unpack.Reader) (ttl TTL) { ttl.Decode(d); return ttl })
@@ -58,13 +59,13 @@ func TestLimits(t *testing.T) {
 		return err
 	}
 	tagBytes := func(n int) error {
-		return CheckTagBytes([]sql.Value{{}, {Type: sql.TypeVarchar, Text: strings.Repeat("x", n-8)}})
+		return CheckTagBytes([]col.Value{{}, {Type: col.TypeVarchar, Text: strings.Repeat("x", n-8)}})
 	}
 	all := sampleSchema().All()
 	tags := func(n int) error {
-		list := make([]sql.Column, n)
+		list := make([]col.Column, n)
 		for i := range list {
-			list[i] = column(fmt.Sprint("t", i), sql.TypeBool)
+			list[i] = column(fmt.Sprint("t", i), col.TypeBool)
 		}
 		return CheckColumns(all, list)
 	}
@@ -91,7 +92,7 @@ func TestLimits(t *testing.T) {
 		"number of tags":    {tags(MaxTags), tags(MaxTags + 1)},
 		"few columns":       {CheckColumns(all[:2], nil), CheckColumns(all[:1], nil)},
 		"first column":      {nil, CheckColumns(all[1:], nil)},
-		"type of a tag":     {CheckTag(all[1], sql.Value{}), CheckTag(all[1], intTag(1))},
+		"type of a tag":     {CheckTag(all[1], col.Value{}), CheckTag(all[1], intTag(1))},
 	} {
 		if pair[0] != nil || pair[1] == nil {
 			t.Errorf("%s: got %v at the limit and %v beyond it", what, pair[0], pair[1])

@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -32,7 +33,7 @@ func TableBytes(name string) int64 { return tableOverhead + TextBytes(len(name))
 
 // TagBytes is the cost of the tag values of a child table that has the given number of slots.
 // There is one slot for each tag, including dropped ones.
-func TagBytes(slots int, values []sql.Value) int64 {
+func TagBytes(slots int, values []col.Value) int64 {
 	bytes := int64(slots) * tagOverhead
 	for i := range values {
 		bytes += TextBytes(len(values[i].Text))
@@ -70,7 +71,7 @@ func (s *Schema) MemoryBytes() int64 {
 
 // DefinitionBytes returns by how much a new plain table or super table grows the catalog of
 // one replica. columns starts with the timestamp.
-func DefinitionBytes(name string, columns, tags []sql.Column) int64 {
+func DefinitionBytes(name string, columns, tags []col.Column) int64 {
 	bytes := TableBytes(name) + schemaOverhead
 	for _, c := range slices.Concat(columns, tags) {
 		bytes += columnMemory(c.Name)

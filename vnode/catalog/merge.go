@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -39,10 +40,10 @@ func (e *ConflictError) Error() string {
 
 // createText formats the columns and tags as in a CREATE statement.
 func (s *Schema) createText() string {
-	list := func(columns []sql.Column) string {
+	list := func(columns []col.Column) string {
 		words := make([]string, len(columns))
 		for i, c := range columns {
-			words[i] = c.String()
+			words[i] = sql.Declare(c)
 		}
 		return "(" + strings.Join(words, ", ") + ")"
 	}
@@ -183,7 +184,7 @@ func (s *Schema) withFields(fields []Field) *Schema {
 		case i >= len(s.all): // a new column
 			next.Version = s.Version + 1
 			c := Column{Column: f.Column, ID: uint16(len(next.Columns) + 1), Added: next.Version}
-			if f.formerType != sql.TypeNull { // a third cluster may still send integers
+			if f.formerType != col.TypeNull { // a third cluster may still send integers
 				c.Converted, c.FormerType = next.Version, f.formerType
 			}
 			next.Columns = append(next.Columns, c)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -59,11 +60,11 @@ const (
 
 // Field is the timestamp, a column or a tag. A field without a name was dropped.
 type Field struct {
-	sql.Column  // provides Name and Type
+	col.Column  // provides Name and Type
 	Role        Role
 	Incarnation // provides Since and Generation
 
-	formerType sql.Type // Column.FormerType; zero in a Retirement
+	formerType col.Type // Column.FormerType; zero in a Retirement
 }
 
 // sameDefinition reports whether two fields differ at most in their incarnation and their text length.
@@ -73,7 +74,7 @@ func (f Field) sameDefinition(o Field) bool {
 
 // holds reports whether f has the definition of o, or had it before its conversion to DOUBLE.
 func (f Field) holds(o Field) bool {
-	if f.formerType != sql.TypeNull && f.formerType == o.Type {
+	if f.formerType != col.TypeNull && f.formerType == o.Type {
 		f.Column = withType(f.Column, f.formerType)
 	}
 	return f.sameDefinition(o)
@@ -130,7 +131,7 @@ const MaxRetirements = 4096
 
 // fields returns the timestamp, the columns and the tags, in that order.
 func (s *Schema) fields() []Field {
-	formerTypes := map[string]sql.Type{}
+	formerTypes := map[string]col.Type{}
 	for i := range s.Columns {
 		if c := &s.Columns[i]; c.Converted != 0 && c.Dropped == 0 {
 			formerTypes[c.Name] = c.FormerType
@@ -210,10 +211,10 @@ func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) N
 // types, because another cluster may not have received the conversion yet.
 func (f Field) retirements(newName string, next Incarnation) Retirements {
 	current := Retirement{f, newName, next}
-	if f.formerType == sql.TypeNull {
+	if f.formerType == col.TypeNull {
 		return Retirements{current}
 	}
-	current.formerType = sql.TypeNull
+	current.formerType = col.TypeNull
 	former := current
 	former.Column = withType(f.Column, f.formerType)
 	return Retirements{current}.with(Retirements{former})

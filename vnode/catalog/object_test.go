@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -15,13 +15,13 @@ import (
 
 // TestStoreGolden pins the formats of the store's records.
 func TestStoreGolden(t *testing.T) {
-	schema := NewSchema(testrows.TableColumns(testrows.AllColumns...), []sql.Column{{Name: "x", Type: sql.TypeInt}}, 2<<PositionBits, 1<<60)
+	schema := NewSchema(testrows.TableColumns(testrows.AllColumns...), []col.Column{{Name: "x", Type: col.TypeInt}}, 2<<PositionBits, 1<<60)
 	schema.drop("b", false)
 	schema.complete()
 	o := Object{Created: 1 << 60, Name: "st", Schema: schema}
 	s := NewStable(1<<PositionBits, &o)
 	golden.CheckFormat(t, "stable.golden", AppendStable(nil, s))
-	o = Object{Created: 1 << 60, Name: "c", Values: TagValues{Values: []sql.Value{{Type: sql.TypeInt, Int: 5}}, Set: 3 << PositionBits}}
+	o = Object{Created: 1 << 60, Name: "c", Values: TagValues{Values: []col.Value{{Type: col.TypeInt, Int: 5}}, Set: 3 << PositionBits}}
 	golden.CheckFormat(t, "child.golden", AppendTable(nil, NewTable(3<<PositionBits, &o, s)))
 	o = Object{Created: 1 << 60, Name: "t", Schema: schema}
 	golden.CheckFormat(t, "table.golden", AppendTable(nil, NewTable(4<<PositionBits, &o, nil)))

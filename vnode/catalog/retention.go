@@ -6,8 +6,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -91,7 +91,7 @@ func (e Expiry) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
 
 // Retention holds the fixed settings that, together with a log position, determine which rows have expired.
 type Retention struct {
-	Precision   sql.Precision
+	Precision   col.Precision
 	InitialKeep time.Duration // the KEEP until the log sets one
 }
 

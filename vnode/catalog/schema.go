@@ -9,6 +9,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -28,7 +29,7 @@ import (
 
 // Column is one column of a table other than the timestamp.
 type Column struct {
-	sql.Column
+	col.Column
 	ID      uint16 // never reused within a table
 	Added   uint32 // the first schema version with the column
 	Dropped uint32 // the first schema version without it; zero if it is live
@@ -36,11 +37,11 @@ type Column struct {
 	// If MODIFY COLUMN has made it DOUBLE, the schema versions before Converted have FormerType.
 	// Otherwise both are zero.
 	Converted  uint32
-	FormerType sql.Type
+	FormerType col.Type
 }
 
 // at returns the declaration of the column in a schema version.
-func (c Column) at(version uint32) sql.Column {
+func (c Column) at(version uint32) col.Column {
 	if version < c.Converted {
 		return withType(c.Column, c.FormerType)
 	}
@@ -48,8 +49,8 @@ func (c Column) at(version uint32) sql.Column {
 }
 
 // withType returns c with a type of fixed width.
-func withType(c sql.Column, t sql.Type) sql.Column {
-	return sql.Column{Name: c.Name, Type: t, Length: t.Width()}
+func withType(c col.Column, t col.Type) col.Column {
+	return col.Column{Name: c.Name, Type: t, Length: t.Width()}
 }
 
 // in reports whether version has the column.
@@ -61,17 +62,17 @@ func (c Column) in(version uint32) bool {
 // immutable: an alteration creates a new Schema.
 type Schema struct {
 	Version uint32     // the newest version; adding, dropping or converting a column increases it
-	Time    sql.Column // the timestamp column
+	Time    col.Column // the timestamp column
 	Columns []Column   // in order of ID, including dropped columns
 
 	Changed      ObjectID     // log position of the statement that last changed the schema
-	all          []sql.Column // cache of Time followed by the live Columns
+	all          []col.Column // cache of Time followed by the live Columns
 	ids          []uint16     // of the live Columns
 	textBytes    int          // the declared size of the texts among them
 	wide         bool         // see IsWide
 	lazy         *lazyFields  // nil unless HasManyColumns
 	layout       uint64       // hash of all and tags; see Hash
-	tags         []sql.Column // super tables only
+	tags         []col.Column // super tables only
 	droppedSlots []int        // the indexes in TagValues.Values of dropped tags, ascending
 	Naming       Naming       // when the columns and tags got their names, for merging between clusters
 	// Incarnation distinguishes a super table from dropped ones of the same name. Other tables keep
@@ -101,11 +102,11 @@ func (h SchemaHash) Matches(s *Schema) bool { return h == 0 || h == s.Hash() }
 
 // All returns the timestamp column followed by the columns of the newest version. The caller must
 // not modify the result.
-func (s *Schema) All() []sql.Column { return s.all }
+func (s *Schema) All() []col.Column { return s.all }
 
 // Live returns the columns of the newest version, without the timestamp. The caller must not
 // modify the result.
-func (s *Schema) Live() []sql.Column { return s.all[1:] }
+func (s *Schema) Live() []col.Column { return s.all[1:] }
 
 // VersionColumns iterates over the columns of a version in block order, without the timestamp.
 // They have the types of that version.
@@ -123,12 +124,12 @@ func (s *Schema) VersionColumns(version uint32) iter.Seq[Column] {
 // complete computes the cached fields, and returns s. It must be the last step in
 // building a schema.
 func (s *Schema) complete() *Schema {
-	s.all = make([]sql.Column, 1, 1+len(s.Columns))
+	s.all = make([]col.Column, 1, 1+len(s.Columns))
 	s.all[0] = s.Time
 	s.ids, s.lazy, s.textBytes = make([]uint16, 0, len(s.Columns)), nil, 0
 	for c := range s.VersionColumns(s.Version) {
 		s.all, s.ids = append(s.all, c.Column), append(s.ids, c.ID)
-		if c.Type.Storage() == sql.StoreBytes {
+		if c.Type.Storage() == col.StoreBytes {
 			s.textBytes += c.MaxBytes()
 		}
 	}
@@ -184,7 +185,7 @@ func (s *Schema) lazyFields() *lazyFields {
 
 // PlanHash returns a nonzero hash of everything that the plan of a query depends on. Unlike a
 // SchemaHash, it is equal in all vgroups. columns starts with the timestamp.
-func PlanHash(isSuperTable bool, columns, tags []sql.Column) uint64 {
+func PlanHash(isSuperTable bool, columns, tags []col.Column) uint64 {
 	return xxhash.Sum64(AppendColumns(AppendColumns(unpack.AppendBool(nil, isSuperTable), columns), tags)) | 1
 }
 
@@ -216,7 +217,7 @@ func (s *Schema) LiveIndex(name string) int {
 }
 
 // NewSchema returns version 1 of a table's schema. columns starts with the timestamp.
-func NewSchema(columns, tags []sql.Column, changed ObjectID, created hlc.Timestamp) *Schema {
+func NewSchema(columns, tags []col.Column, changed ObjectID, created hlc.Timestamp) *Schema {
 	s := &Schema{Version: 1, Time: columns[0], tags: tags, Changed: changed, Naming: Naming{created: created}}
 	for i, c := range columns[1:] {
 		s.Columns = append(s.Columns, Column{Column: c, ID: uint16(i + 1), Added: 1})
@@ -231,7 +232,7 @@ func NewSchema(columns, tags []sql.Column, changed ObjectID, created hlc.Timesta
 const MaxTagSlots = 1024
 
 // Tags returns the tags of a super table and its children. The caller must not modify the result.
-func (s *Schema) Tags() []sql.Column { return s.tags }
+func (s *Schema) Tags() []col.Column { return s.tags }
 
 // Slots returns the number of tag slots, including those of dropped tags.
 func (s *Schema) Slots() int { return len(s.tags) + len(s.droppedSlots) }
@@ -251,12 +252,12 @@ func (s *Schema) Slot(i int) int {
 
 // Tag returns a child table's value of Tags()[i]. It is valid even if the super table was altered
 // after s. It does not allocate, and takes time proportional to the tag's slot.
-func (s *Schema) Tag(t *Table, i int) sql.Value {
+func (s *Schema) Tag(t *Table, i int) col.Value {
 	return t.tags.value(s.Slot(i))
 }
 
 // ColumnsAt returns the columns of the blocks of a schema version. The result must not be changed.
-func (s *Schema) ColumnsAt(version uint32) (columns []sql.Column, err error) {
+func (s *Schema) ColumnsAt(version uint32) (columns []col.Column, err error) {
 	switch {
 	case version == s.Version:
 		return s.Live(), nil
@@ -270,16 +271,16 @@ func (s *Schema) ColumnsAt(version uint32) (columns []sql.Column, err error) {
 }
 
 // ColumnAt implements block.Schema.
-func (s *Schema) ColumnAt(version uint32, id uint16) (_ sql.Column, ok bool) {
+func (s *Schema) ColumnAt(version uint32, id uint16) (_ col.Column, ok bool) {
 	if id == 0 || int(id) > len(s.Columns) || version > s.Version {
-		return sql.Column{}, false
+		return col.Column{}, false
 	}
 	c := &s.Columns[id-1]
 	return c.at(version), c.in(version)
 }
 
 // Latest returns s.Version and s.Live(). It implements block.Schema.
-func (s *Schema) Latest() (version uint32, columns []sql.Column) { return s.Version, s.Live() }
+func (s *Schema) Latest() (version uint32, columns []col.Column) { return s.Version, s.Live() }
 
 // DefinitionSum returns a checksum of the identity, columns and tags of a table, which does not depend
 // on their order. It includes the tag values of t, unless that is nil.

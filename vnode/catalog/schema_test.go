@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -33,7 +34,7 @@ func altered(t *testing.T, s *Schema, now hlc.Timestamp, statements ...string) *
 
 func alteration(statement string) sql.Alteration {
 	words := strings.Fields(strings.Replace(statement, " tag", "", 1))
-	x := sql.Alteration{Action: sql.AlterModify, Tag: strings.Contains(statement, " tag"), Column: column(words[1], sql.TypeInt)}
+	x := sql.Alteration{Action: sql.AlterModify, Tag: strings.Contains(statement, " tag"), Column: column(words[1], col.TypeInt)}
 	switch words[0] {
 	case "add":
 		x.Action = sql.AlterAdd
@@ -44,7 +45,7 @@ func alteration(statement string) sql.Alteration {
 	case "widen":
 		x.Column = varchar(words[1], 8)
 	case "convert":
-		x.Column = column(words[1], sql.TypeDouble)
+		x.Column = column(words[1], col.TypeDouble)
 	}
 	return x
 }
@@ -65,9 +66,9 @@ func TestRefusedAlterations(t *testing.T) {
 
 func TestColumnsOfEachVersion(t *testing.T) {
 	s := DecodeSchema(new(unpack.Checked(AppendSchema(nil, altered(t, sampleSchema(), 20, "add c", "convert n", "drop s")))))
-	n, double, text, c := column("n", sql.TypeInt), column("n", sql.TypeDouble), varchar("s", 4), column("c", sql.TypeInt)
-	for i, want := range [][]sql.Column{{n, text}, {n, text, c}, {double, text, c}, {double, c}, nil} {
-		var byID []sql.Column
+	n, double, text, c := column("n", col.TypeInt), column("n", col.TypeDouble), varchar("s", 4), column("c", col.TypeInt)
+	for i, want := range [][]col.Column{{n, text}, {n, text, c}, {double, text, c}, {double, c}, nil} {
+		var byID []col.Column
 		for id := range uint16(5) {
 			if c, ok := s.ColumnAt(uint32(i+1), id); ok {
 				byID = append(byID, c)
@@ -102,7 +103,7 @@ func TestSchemaComparisons(t *testing.T) {
 }
 
 func TestExtendSkipsOtherTypesAndRoles(t *testing.T) {
-	s, ok := sampleSchema().Extend([]sql.Column{varchar("s", 8), varchar("n", 8), column("c", sql.TypeInt)}, []sql.Column{varchar("s", 9)}, 20)
+	s, ok := sampleSchema().Extend([]col.Column{varchar("s", 8), varchar("n", 8), column("c", col.TypeInt)}, []col.Column{varchar("s", 9)}, 20)
 	if want := altered(t, sampleSchema(), 20, "add c", "widen s"); !ok || !bytes.Equal(AppendSchema(nil, s), AppendSchema(nil, want)) {
 		t.Errorf("got %s, want %s", s.createText(), want.createText())
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/btree"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file lists tables in name order while Apply changes them. An iteration reads a page of tables
@@ -27,7 +27,7 @@ type TagMatch struct {
 	Key string // the member of a JSON tag; empty for other tags
 	// Values are not NULL, and have the storage class of the tag. For a JSON member they are VARCHAR,
 	// BOOL, BIGINT or DOUBLE, and no values means that the member exists.
-	Values []sql.Value
+	Values []col.Value
 
 	// AnyOf, if set, replaces the other fields. A table must satisfy all conditions of one of its elements.
 	AnyOf [][]TagMatch

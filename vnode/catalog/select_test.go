@@ -10,13 +10,13 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
-func intTag(n int) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: int64(n)} }
+func intTag(n int) col.Value { return col.Value{Type: col.TypeBigInt, Int: int64(n)} }
 
 // oneStable is a catalog with one super table, whose tags are named t0, t1 and so on.
 type oneStable struct {
@@ -25,18 +25,18 @@ type oneStable struct {
 	lastID ObjectID
 }
 
-func newOneStable(types ...sql.Type) *oneStable {
-	var tags []sql.Column
+func newOneStable(types ...col.Type) *oneStable {
+	var tags []col.Column
 	for i, t := range types {
-		tags = append(tags, sql.Column{Name: fmt.Sprint("t", i), Type: t})
+		tags = append(tags, col.Column{Name: fmt.Sprint("t", i), Type: t})
 	}
 	c := &oneStable{Editor: Editor{newCatalog(0)}, lastID: 1}
-	c.stable, _ = c.AddObject(1, &Object{Kind: ObjectStable, Name: "s", Schema: NewSchema([]sql.Column{{Name: "ts"}}, tags, 1, 1)}, nil)
+	c.stable, _ = c.AddObject(1, &Object{Kind: ObjectStable, Name: "s", Schema: NewSchema([]col.Column{{Name: "ts"}}, tags, 1, 1)}, nil)
 	return c
 }
 
 // put creates a child or sets its tags.
-func (c *oneStable) put(name string, tags ...sql.Value) {
+func (c *oneStable) put(name string, tags ...col.Value) {
 	c.lastID++
 	of := c.lastID
 	if old := c.Table(name); old != nil {
@@ -60,7 +60,7 @@ func (c *oneStable) names(from string, tags ...TagMatch) (names []string) {
 
 // The index agrees with a full scan while segments grow, split, shrink and disappear.
 func TestSelectChildrenMatchesScan(t *testing.T) {
-	c, rng, model := newOneStable(sql.TypeBigInt, sql.TypeBigInt), rand.New(rand.NewPCG(1, 1)), map[string][2]int{}
+	c, rng, model := newOneStable(col.TypeBigInt, col.TypeBigInt), rand.New(rand.NewPCG(1, 1)), map[string][2]int{}
 	anyName := func() string { return fmt.Sprint(rng.IntN(5 * segmentTables)) }
 	same := func(a, b int) bool { return termOf(int64(a)) == termOf(int64(b)) } // hashes may collide
 	rounds := sample.Size(40, 12)
@@ -83,7 +83,7 @@ func TestSelectChildrenMatchesScan(t *testing.T) {
 			tags := model[name]
 			return name < from || !same(tags[0], a) && !same(tags[0], b) || !same(tags[1], 1)
 		})
-		got := c.names(from, TagMatch{Tag: "t0", Values: []sql.Value{intTag(a), intTag(b)}}, TagMatch{Tag: "t1", Values: []sql.Value{intTag(1)}})
+		got := c.names(from, TagMatch{Tag: "t0", Values: []col.Value{intTag(a), intTag(b)}}, TagMatch{Tag: "t1", Values: []col.Value{intTag(1)}})
 		if !slices.Equal(got, want) {
 			t.Fatalf("round %d: got %d tables, want %d", round, len(got), len(want))
 		}
@@ -97,23 +97,23 @@ func TestSelectChildrenMatchesScan(t *testing.T) {
 }
 
 func TestIndexFindsEqualValues(t *testing.T) {
-	text := func(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
-	double := func(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
-	object := func(s string) sql.Value { return sql.Value{Type: sql.TypeJSON, Text: "{" + s + "}"} }
+	text := func(s string) col.Value { return col.Value{Type: col.TypeVarchar, Text: s} }
+	double := func(f float64) col.Value { return col.Value{Type: col.TypeDouble, Float: f} }
+	object := func(s string) col.Value { return col.Value{Type: col.TypeJSON, Text: "{" + s + "}"} }
 	var many strings.Builder
 	for i := range maxIndexedMembers {
 		fmt.Fprintf(&many, `"m%d":0,`, i)
 	}
-	for _, pair := range [][2]sql.Value{ // the tag, and the value to look up, if any
+	for _, pair := range [][2]col.Value{ // the tag, and the value to look up, if any
 		{double(math.Copysign(0, -1)), double(0)},
-		{{Type: sql.TypeFloat, Float: float64(float32(0.1))}, double(0.1)},
-		{{Type: sql.TypeTinyInt, Int: -1}, intTag(-1)},
+		{{Type: col.TypeFloat, Float: float64(float32(0.1))}, double(0.1)},
+		{{Type: col.TypeTinyInt, Int: -1}, intTag(-1)},
 		{text(""), text("")},
 		{object(`"k":2.0`), intTag(2)},
 		{object(`"k":2`), double(2)},
 		{object(`"k":-0`), intTag(0)},
 		{object(`"k":9007199254740993`), intTag(9007199254740993)},
-		{object(`"k":true`), sql.Bool(true)},
+		{object(`"k":true`), col.Bool(true)},
 		{object(`"\u006b":"a\n"`), text("a\n")},
 		{object(`"k":null`)},
 		{object(`"k":[1]`)},
@@ -121,14 +121,14 @@ func TestIndexFindsEqualValues(t *testing.T) {
 		{object(many.String() + `"k":1`), intTag(1)},
 	} {
 		c, m := newOneStable(pair[0].Type), TagMatch{Tag: "t0"}
-		if pair[0].Type == sql.TypeJSON {
+		if pair[0].Type == col.TypeJSON {
 			m.Key = "k"
 		}
 		if !pair[1].IsNull() {
 			m.Values = pair[1:]
 		}
 		for i := range minIndexedTables {
-			c.put(fmt.Sprint("null", i), sql.Value{})
+			c.put(fmt.Sprint("null", i), col.Value{})
 		}
 		c.put("built", pair[0])
 		c.names("", m)
@@ -141,7 +141,7 @@ func TestIndexFindsEqualValues(t *testing.T) {
 
 // Readers find each table that matches throughout exactly once, while other tables come and go.
 func TestSelectChildrenDuringChanges(t *testing.T) {
-	c := newOneStable(sql.TypeBigInt)
+	c := newOneStable(col.TypeBigInt)
 	const tables = 1000
 	for i := range tables {
 		c.put(fmt.Sprint(i), intTag(1))
@@ -149,11 +149,11 @@ func TestSelectChildrenDuringChanges(t *testing.T) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	for i := range 3 * segmentTables {
-		c.put(fmt.Sprint(i%tables, "-", i), sql.Value{})
+		c.put(fmt.Sprint(i%tables, "-", i), col.Value{})
 		c.put(fmt.Sprint(i%tables), intTag(1))
 		if i%100 == 0 {
 			readers.Go(func() {
-				if got := c.names("", TagMatch{Tag: "t0", Values: []sql.Value{intTag(1)}}); len(got) != tables || !slices.IsSorted(got) {
+				if got := c.names("", TagMatch{Tag: "t0", Values: []col.Value{intTag(1)}}); len(got) != tables || !slices.IsSorted(got) {
 					t.Errorf("got %d tables, want %d in order", len(got), tables)
 				}
 			})
@@ -162,9 +162,9 @@ func TestSelectChildrenDuringChanges(t *testing.T) {
 }
 
 func TestStaleIndexIsDiscarded(t *testing.T) {
-	c, m := newOneStable(sql.TypeBigInt), TagMatch{Tag: "t0", Values: []sql.Value{intTag(1)}}
+	c, m := newOneStable(col.TypeBigInt), TagMatch{Tag: "t0", Values: []col.Value{intTag(1)}}
 	for i := range minIndexedTables {
-		c.put(fmt.Sprint(i), sql.Value{})
+		c.put(fmt.Sprint(i), col.Value{})
 	}
 	cur := c.openChildren(c.stable, Selection{Tags: []TagMatch{m}})
 	s := cur.list.segments[0]
@@ -177,8 +177,8 @@ func TestStaleIndexIsDiscarded(t *testing.T) {
 }
 
 func TestTagDoesNotAllocate(t *testing.T) {
-	c := newOneStable(sql.TypeBigInt, sql.TypeVarchar)
-	c.put("a", intTag(1), sql.Value{Type: sql.TypeVarchar, Text: "text"})
+	c := newOneStable(col.TypeBigInt, col.TypeVarchar)
+	c.put("a", intTag(1), col.Value{Type: col.TypeVarchar, Text: "text"})
 	if n := testing.AllocsPerRun(10, func() { c.stable.Schema().Tag(c.Table("a"), 1) }); n != 0 {
 		t.Errorf("got %v allocations", n)
 	}
@@ -188,7 +188,7 @@ func TestTagDoesNotAllocate(t *testing.T) {
 // the index entries of a value are bounded.
 func FuzzTags(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	seed := TagValues{Set: 7, Values: []sql.Value{{Type: sql.TypeVarchar, Text: "a"}, {}, intTag(-1), {Type: sql.TypeJSON, Text: `{"k":1,"l":[]}`}}}
+	seed := TagValues{Set: 7, Values: []col.Value{{Type: col.TypeVarchar, Text: "a"}, {}, intTag(-1), {Type: col.TypeJSON, Text: `{"k":1,"l":[]}`}}}
 	f.Add([]byte(seed.encode()))
 	f.Fuzz(func(t *testing.T, src []byte) {
 		d := unpack.From(src)

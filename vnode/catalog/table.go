@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -133,12 +133,12 @@ func (t *Table) Schema() *Schema {
 }
 
 // Tags returns the table's values for all tags of its current schema.
-func (t *Table) Tags() []sql.Value { return t.TagsIn(t.Schema()) }
+func (t *Table) Tags() []col.Value { return t.TagsIn(t.Schema()) }
 
 // TagsIn is like Tags, for a schema that the table has or had.
-func (t *Table) TagsIn(s *Schema) []sql.Value {
+func (t *Table) TagsIn(s *Schema) []col.Value {
 	bySlot := t.TagValues().Values
-	values := make([]sql.Value, len(s.tags))
+	values := make([]col.Value, len(s.tags))
 	for i := range values {
 		if slot := s.Slot(i); slot < len(bySlot) {
 			values[i] = bySlot[slot]

@@ -3,6 +3,7 @@ package catalog
 import (
 	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -20,19 +21,19 @@ type Omission struct {
 	Key    string // the member of a JSON tag
 	// Omits is called with the result of ValueOf just before a table would be yielded, without a lock.
 	// Once it has returned true for a value, it may not be asked again.
-	Omits func(sql.Value) bool
+	Omits func(col.Value) bool
 }
 
 // ValueOf returns the value of t by which o decides. A JSON member is a VARCHAR if it is a text, and
 // otherwise JSON. A floating-point tag has its bits in Int, so that == tells all values apart.
-func (o *Omission) ValueOf(t *Table) sql.Value {
+func (o *Omission) ValueOf(t *Table) col.Value {
 	v := o.Schema.Tag(t, o.Tag)
-	if v.Type != sql.TypeJSON {
-		return sql.Value{Type: v.Type, Int: v.Int | int64(math.Float64bits(v.Float)), Text: v.Text}
+	if v.Type != col.TypeJSON {
+		return col.Value{Type: v.Type, Int: v.Int | int64(math.Float64bits(v.Float)), Text: v.Text}
 	}
 	v.Text = sql.MemberOf(v.Text, o.Key)
 	if text, ok := sql.JSONText(v.Text); ok {
-		return sql.Value{Type: sql.TypeVarchar, Text: text}
+		return col.Value{Type: col.TypeVarchar, Text: text}
 	}
 	return v
 }
@@ -50,7 +51,7 @@ type dictionaryKey struct {
 }
 
 type dictionary struct {
-	values []sql.Value // their texts share the memory of the tables
+	values []col.Value // their texts share the memory of the tables
 	codes  []uint16    // by position, the index in values
 }
 
@@ -87,7 +88,7 @@ func (o *omitter) prepare(c *Catalog, s *segment) {
 
 func (o *omitter) build() {
 	o.dictionary = &dictionary{codes: make([]uint16, len(o.tables))}
-	codes := map[sql.Value]uint16{}
+	codes := map[col.Value]uint16{}
 	for at, t := range o.tables {
 		v := o.ValueOf(t)
 		code, ok := codes[v]

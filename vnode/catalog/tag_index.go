@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file has the inverted index of tag values. A map from each value to its tables would take more
@@ -37,13 +37,13 @@ var termSeed = maphash.MakeSeed()
 func termOf[T comparable](v T) term { return term(maphash.Comparable(termSeed, v)) &^ positionMask }
 
 // scalarTerm returns the term of a value of a tag that has type t.
-func scalarTerm(t sql.Type, v sql.Value) term {
+func scalarTerm(t col.Type, v col.Value) term {
 	switch {
-	case t == sql.TypeFloat:
+	case t == col.TypeFloat:
 		return termOf(float32(v.Float))
-	case t.Storage() == sql.StoreFloats:
+	case t.Storage() == col.StoreFloats:
 		return termOf(v.Float)
-	case t.Storage() == sql.StoreInts:
+	case t.Storage() == col.StoreInts:
 		return termOf(v.Int)
 	}
 	return termOf(v.Text)
@@ -56,13 +56,13 @@ type jsonMember struct {
 }
 
 // memberTerm returns the term of a JSON member that equals v.
-func memberTerm(key string, v sql.Value) term {
+func memberTerm(key string, v col.Value) term {
 	switch {
-	case v.Type == sql.TypeBool:
+	case v.Type == col.TypeBool:
 		return termOf(jsonMember{key, v.Int != 0})
-	case v.Type.Storage() == sql.StoreInts:
+	case v.Type.Storage() == col.StoreInts:
 		return termOf(jsonMember{key, float64(v.Int)})
-	case v.Type.Storage() == sql.StoreFloats:
+	case v.Type.Storage() == col.StoreFloats:
 		return termOf(jsonMember{key, v.Float})
 	}
 	return termOf(jsonMember{key, v.Text})
@@ -82,11 +82,11 @@ func buildPostings(tables []*Table, slot int) postings {
 }
 
 // appendEntries appends the index entries of the table at a position, whose tag has the value v.
-func appendEntries(dst []uint32, at uint32, v sql.Value) []uint32 {
+func appendEntries(dst []uint32, at uint32, v col.Value) []uint32 {
 	if v.IsNull() {
 		return dst
 	}
-	if v.Type != sql.TypeJSON {
+	if v.Type != col.TypeJSON {
 		return append(dst, scalarTerm(v.Type, v)|at)
 	}
 	var object map[string]any
@@ -105,7 +105,7 @@ func appendEntries(dst []uint32, at uint32, v sql.Value) []uint32 {
 
 // insert updates p for a table with the value v that was inserted at a position. The later tables move
 // up by one. The position is in the low bits of an entry and cannot overflow, so p stays sorted.
-func (p postings) insert(at int, v sql.Value) postings {
+func (p postings) insert(at int, v col.Value) postings {
 	for i, entry := range p {
 		if int(entry&positionMask) >= at {
 			entry++
@@ -184,9 +184,9 @@ func newLookup(s *Schema, m TagMatch) (l lookup, ok bool) {
 	}
 	l.slot = s.Slot(i)
 	switch t := s.tags[i].Type; {
-	case t == sql.TypeDecimal, (t == sql.TypeJSON) != (m.Key != ""): // equal values may differ in their text
+	case t == col.TypeDecimal, (t == col.TypeJSON) != (m.Key != ""): // equal values may differ in their text
 		return l, false
-	case t != sql.TypeJSON:
+	case t != col.TypeJSON:
 		for _, v := range m.Values {
 			l.terms = append(l.terms, scalarTerm(t, v))
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -16,7 +16,7 @@ import (
 
 // TagValues holds the decoded tag values of a child table.
 type TagValues struct {
-	Values []sql.Value // by slot
+	Values []col.Value // by slot
 	Set    ObjectID    // the last statement that set a tag
 	// Versions holds the time and cluster of each write, by slot. A zero or missing element means that
 	// the value was set when the table was created.
@@ -25,7 +25,7 @@ type TagValues struct {
 
 // LostTagValues returns the values of t's dropped tags that were not set again in another tag. It returns
 // none unless t has the name of a series, whose tags are its identity. s must be the schema of t.
-func (s *Schema) LostTagValues(t *Table) (lost []sql.Value) {
+func (s *Schema) LostTagValues(t *Table) (lost []col.Value) {
 	if !s.HasDroppedTags() || !t.HasSeriesName() {
 		return nil
 	}
@@ -81,10 +81,10 @@ func (e encodedTags) open() (d unpack.Reader, set ObjectID, slots int) {
 }
 
 // value returns the value in a slot, or NULL if the table lacks the slot. It does not allocate.
-func (e encodedTags) value(slot int) sql.Value {
+func (e encodedTags) value(slot int) col.Value {
 	d, _, slots := e.open()
 	if slot >= slots {
-		return sql.Value{}
+		return col.Value{}
 	}
 	for range slot {
 		skipValue(&d)
@@ -95,7 +95,7 @@ func (e encodedTags) value(slot int) sql.Value {
 // all decodes all values and versions. The texts share the memory of e.
 func (e encodedTags) all() TagValues {
 	d, set, slots := e.open()
-	v := TagValues{Set: set, Values: make([]sql.Value, slots)}
+	v := TagValues{Set: set, Values: make([]col.Value, slots)}
 	for i := range v.Values {
 		v.Values[i] = borrowValue(&d)
 	}
@@ -115,7 +115,7 @@ func borrowString(b []byte) string {
 
 // skipValue validates and skips a value, and returns the length of its text.
 func skipValue(d *unpack.Reader) int {
-	if b := d.Rest(); len(b) >= 2 && b[1] < 0x80 && (sql.Type(b[0]) == sql.TypeVarchar || sql.Type(b[0]) == sql.TypeNChar) {
+	if b := d.Rest(); len(b) >= 2 && b[1] < 0x80 && (col.Type(b[0]) == col.TypeVarchar || col.Type(b[0]) == col.TypeNChar) {
 		d.Bytes(2 + uint64(b[1])) // fast path for a short text
 		return int(b[1])
 	}
@@ -123,14 +123,14 @@ func skipValue(d *unpack.Reader) int {
 }
 
 // borrowValue is like DecodeValue, but a text shares the memory of d.
-func borrowValue(d *unpack.Reader) sql.Value {
-	v := sql.Value{Type: DecodeType(d)}
+func borrowValue(d *unpack.Reader) col.Value {
+	v := col.Value{Type: DecodeType(d)}
 	switch v.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		v.Int = d.Varint()
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		v.Float = math.Float64frombits(d.BigUint64())
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		v.Text = borrowString(d.Prefixed())
 	}
 	return v

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 func TestTagHistory(t *testing.T) {
-	c := newOneStable(sql.TypeBigInt)
+	c := newOneStable(col.TypeBigInt)
 	for _, at := range []ObjectID{10, 20, 30} {
 		for of, name := range []string{"a", "b"} {
-			c.PutTable(NewTable(ObjectID(2+of), &Object{Name: name, Values: TagValues{Values: []sql.Value{intTag(int(at) + of)}, Set: at}}, c.stable))
+			c.PutTable(NewTable(ObjectID(2+of), &Object{Name: name, Values: TagValues{Values: []col.Value{intTag(int(at) + of)}, Set: at}}, c.stable))
 		}
 		if c.RetaggedSince(at) != (at > 10) || c.RetaggedSince(at+1) {
 			t.Errorf("after position %d: RetaggedSince is wrong", at)
@@ -26,19 +26,19 @@ func TestTagHistory(t *testing.T) {
 }
 
 func TestOmission(t *testing.T) {
-	c := newOneStable(sql.TypeBigInt, sql.TypeJSON)
+	c := newOneStable(col.TypeBigInt, col.TypeJSON)
 	put := func(i, value int) {
-		c.put(fmt.Sprintf("%03d", i), intTag(value), sql.Value{Type: sql.TypeJSON, Text: fmt.Sprintf(`{"k":"%d"}`, value)})
+		c.put(fmt.Sprintf("%03d", i), intTag(value), col.Value{Type: col.TypeJSON, Text: fmt.Sprintf(`{"k":"%d"}`, value)})
 	}
 	for i := range 2 * pageTables {
 		put(i, i%4)
 	}
 	for round := range 2 {
 		put(4*round, 1) // discards the dictionaries
-		for tag, wanted := range []sql.Value{intTag(1), {Type: sql.TypeVarchar, Text: "1"}} {
+		for tag, wanted := range []col.Value{intTag(1), {Type: col.TypeVarchar, Text: "1"}} {
 			for again := range 2 { // the second time with a stored dictionary
 				refusals := 0
-				omit := &Omission{Schema: c.stable.Schema(), Tag: tag, Key: "k", Omits: func(v sql.Value) bool {
+				omit := &Omission{Schema: c.stable.Schema(), Tag: tag, Key: "k", Omits: func(v col.Value) bool {
 					if v != wanted {
 						refusals++
 					}

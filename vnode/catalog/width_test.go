@@ -4,14 +4,15 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 func TestLimitsOfWidth(t *testing.T) {
-	tags := []sql.Column{{Name: "id", Type: sql.TypeInt}}
+	tags := []col.Column{{Name: "id", Type: col.TypeInt}}
 	for _, c := range []struct {
 		columns, nameBytes int
-		tags               []sql.Column
+		tags               []col.Column
 		ok, wide           bool
 	}{
 		{sql.NarrowColumns, 64, tags, true, false},
@@ -22,9 +23,9 @@ func TestLimitsOfWidth(t *testing.T) {
 		{MaxColumns, 5, tags, true, true},
 		{MaxColumns + 1, 5, tags, false, true},
 	} {
-		columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+		columns := []col.Column{{Name: "ts", Type: col.TypeTimestamp, Length: 8}}
 		for i := range c.columns - 1 {
-			columns = append(columns, sql.Column{Name: fmt.Sprintf("%0*d", c.nameBytes, i), Type: sql.TypeDouble, Length: 8})
+			columns = append(columns, col.Column{Name: fmt.Sprintf("%0*d", c.nameBytes, i), Type: col.TypeDouble, Length: 8})
 		}
 		s, ok := NewSchema(columns[:2], c.tags, 1, 1).Extend(columns[2:], nil, 2)
 		created := CheckColumns(columns, c.tags) == nil
@@ -40,10 +41,10 @@ func TestLimitsOfWidth(t *testing.T) {
 
 // Apply refuses a wide schema in entries from before wide tables, so all releases must agree on the limits.
 func TestWideBeginsAboveTheDeclaredLimits(t *testing.T) {
-	text := func(name string, bytes int) sql.Column {
-		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: bytes - 2} // two bytes hold the length
+	text := func(name string, bytes int) col.Column {
+		return col.Column{Name: name, Type: col.TypeVarchar, Length: bytes - 2} // two bytes hold the length
 	}
-	ts := sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}
+	ts := col.Column{Name: "ts", Type: col.TypeTimestamp, Length: 8}
 	for _, c := range []struct {
 		rowBytes, tagBytes int
 		wide               bool
@@ -52,7 +53,7 @@ func TestWideBeginsAboveTheDeclaredLimits(t *testing.T) {
 		{sql.NarrowRowBytes + 1, sql.NarrowTagBytes, true},
 		{sql.NarrowRowBytes, sql.NarrowTagBytes + 1, true},
 	} {
-		s := NewSchema([]sql.Column{ts, text("v", c.rowBytes-ts.Length)}, []sql.Column{text("id", c.tagBytes)}, 1, 1)
+		s := NewSchema([]col.Column{ts, text("v", c.rowBytes-ts.Length)}, []col.Column{text("id", c.tagBytes)}, 1, 1)
 		if s.IsWide() != c.wide {
 			t.Errorf("%+v: got wide %t", c, s.IsWide())
 		}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -82,9 +83,9 @@ func decodeNumbered(d *unpack.Reader) Numbered {
 }
 
 // decodeTableColumns decodes the columns of a table, and checks that the first is a timestamp.
-func decodeTableColumns(d *unpack.Reader) []sql.Column {
+func decodeTableColumns(d *unpack.Reader) []col.Column {
 	columns := catalog.DecodeColumns(d, catalog.MaxColumns)
-	if d.Err() == nil && (len(columns) == 0 || columns[0].Type != sql.TypeTimestamp) {
+	if d.Err() == nil && (len(columns) == 0 || columns[0].Type != col.TypeTimestamp) {
 		d.Invalid("table without a timestamp")
 	}
 	return columns

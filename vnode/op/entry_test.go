@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -19,10 +20,10 @@ import (
 
 // everyOp holds sample statements that create and drop tables and set tags.
 var everyOp = []Op{
-	CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.AllColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}, IfNotExists: true},
+	CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.AllColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}, IfNotExists: true},
 	CreateTable{Name: "t", Columns: testrows.TableColumns(testrows.SensorColumns...)},
-	CreateChild{Name: "c", Using: Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt, Int: -3}}}, IfNotExists: true, StableID: 9},
-	SetTags{Table: "c", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1 << 40}}},
+	CreateChild{Name: "c", Using: Using{Stable: "st", Tags: []col.Value{{Type: col.TypeInt, Int: -3}}}, IfNotExists: true, StableID: 9},
+	SetTags{Table: "c", Names: []string{"x"}, Tags: []col.Value{{Type: col.TypeInt, Int: 1 << 40}}},
 	Trash{Name: "t", IfExists: true},
 	Trash{Stable: true, Name: "st", Numbered: Numbered{Number: 300, Floor: 299}},
 }
@@ -36,7 +37,7 @@ func testEntry() []byte {
 	body := []byte{3}
 	for _, in := range []InsertTable{
 		{ID: 9 << catalog.PositionBits, Blocks: 1},
-		{Name: "c", Stable: "st", StableID: 4, Tags: []sql.Value{{}, {Type: sql.TypeVarchar, Text: "x"}}, Blocks: 1},
+		{Name: "c", Stable: "st", StableID: 4, Tags: []col.Value{{}, {Type: col.TypeVarchar, Text: "x"}}, Blocks: 1},
 		{ID: 8, Foreign: true, Version: block.Version{HLCTime: 1 << 59, Origin: 3}, Blocks: 1},
 	} {
 		body = unpack.AppendPrefixed(AppendInsertTable(body, &in), new(block.Encoder).Append(nil, testrows.Sensor(1, 1_700_000_000_000, 0), 0, 1, 3, nil))
@@ -86,7 +87,7 @@ func FuzzEntry(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Add(testEntry())
 	for _, op := range []Op{
-		Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}, false},
+		Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: col.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}, false},
 		Alter{Name: "t", Alteration: sql.ConvertColumn(sql.TableName{}, "v").Alteration, Convert: true},
 		Delete{Table: "st", Stable: true, Range: block.Range{From: -5, To: 9}, Rows: 7, Numbered: Numbered{4, 2}, Filtered: true, TableIDs: []catalog.ObjectID{3, 1 << 30}},
 	} {

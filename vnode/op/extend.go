@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -22,7 +22,7 @@ type ExtendStables struct {
 type Extension struct {
 	Name          string
 	Create        bool
-	Columns, Tags []sql.Column
+	Columns, Tags []col.Column
 }
 
 // Check returns an error if the statement is invalid for any catalog.

@@ -5,13 +5,13 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 func TestExtendStablesFormat(t *testing.T) {
 	const want = "070225" + "0908" + "01" + "017300" + "00" + "01016b0a1000"
-	tables := []Extension{{Name: "s", Tags: []sql.Column{{Name: "k", Type: sql.TypeNChar, Length: 16}}}}
+	tables := []Extension{{Name: "s", Tags: []col.Column{{Name: "k", Type: col.TypeNChar, Length: 16}}}}
 	encoded := Append(nil, Dated{Date{HLCTime: 7, Wide: true}, ExtendStables{tables, Numbered{9, 8}}})
 	if got := hex.EncodeToString(encoded); got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -3,9 +3,9 @@ package op
 import (
 	"encoding/binary"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -30,7 +30,7 @@ type InsertTable struct {
 	Name     string           // Name, Stable, StableID and Tags are encoded only if ID is zero
 	Stable   string           // the super table of the USING clause
 	StableID catalog.ObjectID // its ID when the blocks were encoded
-	Tags     []sql.Value
+	Tags     []col.Value
 	TTLDays  uint32        // zero if ID is set
 	Version  block.Version // zero means the version of the statement
 	Foreign  bool          // Version is set, as it is for rows restored from a backup

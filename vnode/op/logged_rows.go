@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -21,7 +22,7 @@ type LoggedRows struct {
 
 	// Stable is set if the insert would create a missing table. Tags is indexed by slot.
 	Stable  string
-	Tags    []sql.Value
+	Tags    []col.Value
 	TTLDays uint32
 
 	Created hlc.Timestamp // of the super table if Stable is set, and otherwise of the table

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -15,7 +15,7 @@ func FuzzLoggedRows(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Add(AppendLoggedRows(nil, []LoggedRows{
 		{Statement: StatementID{1, 2}, Version: block.Oldest, Table: "t", Created: 5, Block: []byte("block")},
-		{Table: "p", Stable: "st", Tags: []sql.Value{{}}, TTLDays: 3},
+		{Table: "p", Stable: "st", Tags: []col.Value{{}}, TTLDays: 3},
 	}))
 	f.Add(Append(nil, Trash{Name: "t"}))
 

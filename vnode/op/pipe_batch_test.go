@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -16,12 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-var intTags = []sql.Column{{Name: "x", Type: sql.TypeInt, Length: 4}}
+var intTags = []col.Column{{Name: "x", Type: col.TypeInt, Length: 4}}
 
-func schemaOf(columns int, tags []sql.Column) *catalog.Schema {
+func schemaOf(columns int, tags []col.Column) *catalog.Schema {
 	list := testrows.TableColumns()
 	for i := range columns {
-		list = append(list, sql.Column{Name: fmt.Sprint("c", i), Type: sql.TypeInt, Length: 4})
+		list = append(list, col.Column{Name: fmt.Sprint("c", i), Type: col.TypeInt, Length: 4})
 	}
 	return catalog.NewSchema(list, tags, 0, 1)
 }
@@ -127,7 +127,7 @@ func TestBoundsOfPipedBlocks(t *testing.T) {
 
 func TestMergeTags(t *testing.T) {
 	tag := func(n int64, written hlc.Timestamp) TagState {
-		return TagState{sql.Value{Type: sql.TypeInt, Int: n}, block.Version{HLCTime: written}}
+		return TagState{col.Value{Type: col.TypeInt, Int: n}, block.Version{HLCTime: written}}
 	}
 	schema, ascending := schemaOf(1, intTags), []TagState{tag(9, 1), tag(1, 2), tag(2, 2)}
 	for i, remote := range ascending {

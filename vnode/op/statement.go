@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -58,8 +59,8 @@ type (
 	// CreateStable creates a super table. Columns starts with the timestamp.
 	CreateStable struct {
 		Name        string
-		Columns     []sql.Column
-		Tags        []sql.Column
+		Columns     []col.Column
+		Tags        []col.Column
 		IfNotExists bool
 		Numbered
 	}
@@ -67,7 +68,7 @@ type (
 	// CreateTable creates a plain table. Columns starts with the timestamp.
 	CreateTable struct {
 		Name        string
-		Columns     []sql.Column
+		Columns     []col.Column
 		IfNotExists bool
 		TTLDays     uint32
 	}
@@ -109,7 +110,7 @@ type (
 	SetTags struct {
 		Table string
 		Names []string
-		Tags  []sql.Value
+		Tags  []col.Value
 	}
 
 	// SetTTL changes catalog.Table.TTL.Days of a plain or child table.
@@ -128,7 +129,7 @@ type (
 type Using struct {
 	Stable   string
 	TagNames []string
-	Tags     []sql.Value
+	Tags     []col.Value
 	TTLDays  uint32
 }
 
@@ -148,7 +149,7 @@ func HasTTL(tables []TableRows) bool {
 type TableRows struct {
 	Table string
 	Using *Using
-	Rows  *sql.Rows
+	Rows  *col.Rows
 	// From and To select this table's rows if several tables share Rows. A zero To selects all.
 	From, To int
 	// SchemaHash identifies the schema that Rows and the tags were laid out for. If the table has

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -108,7 +108,7 @@ func (s *Scanner) addToWindow(r RowRun) error {
 }
 
 // emitReversed delivers rows in reverse order.
-func (s *Scanner) emitReversed(rows *sql.Rows) error {
+func (s *Scanner) emitReversed(rows *col.Rows) error {
 	if rows.Len() == 1 {
 		return s.emit(rows)
 	}
@@ -124,12 +124,12 @@ func (s *Scanner) emitReversed(rows *sql.Rows) error {
 }
 
 // copyReversed fills dst, which is empty, with rows [from, to) of src in reverse order.
-func copyReversed(dst, src *sql.Rows, from, to int) {
+func copyReversed(dst, src *col.Rows, from, to int) {
 	dst.Timestamps = append(dst.Timestamps, src.Timestamps[from:to]...)
 	slices.Reverse(dst.Timestamps)
 	for j := range dst.Columns {
 		d, c := &dst.Columns[j], &src.Columns[j]
-		if len(c.Nulls) > 0 || c.Type.Storage() == sql.StoreBytes {
+		if len(c.Nulls) > 0 || c.Type.Storage() == col.StoreBytes {
 			for i := to - 1; i >= from; i-- {
 				d.Append(c, i, i+1)
 			}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -24,15 +24,15 @@ const gaugeInterval = 10_000 // milliseconds between the rows of a table
 // time. Its ten BIGINT columns are random walks, as in the TSBS benchmark.
 func loadGauges(t testing.TB, tables, rows, perInsert int) *vnode.Vnode {
 	v, _ := replica.Leader(t, vnode.Config{})
-	columns := make([]sql.Column, 10)
+	columns := make([]col.Column, 10)
 	for j := range columns {
-		columns[j] = sql.Column{Name: fmt.Sprint("f", j), Type: sql.TypeBigInt}
+		columns[j] = col.Column{Name: fmt.Sprint("f", j), Type: col.TypeBigInt}
 	}
-	vtest.Write(t, v, op.CreateStable{Name: "gauges", Columns: testrows.TableColumns(columns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	batch, values := sql.NewRows(columns, perInsert), make([]int64, len(columns))
+	vtest.Write(t, v, op.CreateStable{Name: "gauges", Columns: testrows.TableColumns(columns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
+	batch, values := col.NewRows(columns, perInsert), make([]int64, len(columns))
 	var insert op.Insert
 	for i := range tables {
-		vtest.Write(t, v, op.CreateChild{Name: fmt.Sprint("g", i), Using: op.Using{Stable: "gauges", Tags: []sql.Value{{}}}})
+		vtest.Write(t, v, op.CreateChild{Name: fmt.Sprint("g", i), Using: op.Using{Stable: "gauges", Tags: []col.Value{{}}}})
 		insert.Tables = append(insert.Tables, op.TableRows{Table: fmt.Sprint("g", i), Rows: batch})
 	}
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -76,9 +76,9 @@ func benchmarkScans(b *testing.B, v *vnode.Vnode) {
 		{"1table1hour", vtest.ScanRequest{Table: "g7", Range: hour}},
 	} {
 		c.req.Table = cmp.Or(c.req.Table, "gauges")
-		q, visitor := c.req.Query(b, v), scan.Visitor{Rows: func(*sql.Rows) error { return nil }}
+		q, visitor := c.req.Query(b, v), scan.Visitor{Rows: func(*col.Rows) error { return nil }}
 		if q.FirstRows > 0 {
-			visitor.Rows = func(*sql.Rows) error { return scan.ErrStop }
+			visitor.Rows = func(*col.Rows) error { return scan.ErrStop }
 		}
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -33,7 +34,7 @@ func TestDigestCoversRowsAndDefinitions(t *testing.T) {
 		"a timestamp":    {rows(1, 1, 1, 3, 2, 2)},
 		"a version":      {vtest.VersionedInsert(vtest.Numbers(1, 1, 1, 2, 2, 2), time.Minute)},
 		"an empty table": {base, vtest.CreateSensor("u")},
-		"a column":       {base, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "z", Type: sql.TypeInt}}}},
+		"a column":       {base, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: col.Column{Name: "z", Type: col.TypeInt}}}},
 	} {
 		if digest(ops...) == want {
 			t.Errorf("the digest does not change with %s", name)

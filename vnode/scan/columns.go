@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -28,7 +28,7 @@ type columnMapping struct {
 	sparse        bool
 	columnList    []byte
 
-	columns        []sql.Column     // the columns of those blocks
+	columns        []col.Column     // the columns of those blocks
 	layout         *layout          // the columns that they are decoded into
 	projection     block.Projection // the position in columns of each column of layout
 	missingColumns bool             // the blocks lack some column of layout

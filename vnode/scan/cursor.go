@@ -7,7 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -39,7 +39,7 @@ type Cursor struct {
 	Header  block.Header
 	mapping *columnMapping // maps the block's columns to the wanted ones; nil until it is loaded
 
-	Values          *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
+	Values          *col.Rows         // the wanted columns, or fewer if narrow; nil until decoded
 	layout          *layout           // which columns those are
 	Versions        block.RowVersions // the version of each row and value in Values
 	nextRow, endRow int               // rows [nextRow, endRow) have not been returned yet
@@ -67,9 +67,9 @@ func (c *Cursor) ValueHash(column, row int) uint64 {
 	switch v := &c.Values.Columns[column]; {
 	case v.Nulls.Get(row):
 		return 0
-	case v.Type.Storage() == sql.StoreInts:
+	case v.Type.Storage() == col.StoreInts:
 		return Mix(uint64(v.Ints[row]) + notNull)
-	case v.Type.Storage() == sql.StoreFloats:
+	case v.Type.Storage() == col.StoreFloats:
 		return Mix(math.Float64bits(v.Floats[row]) + notNull)
 	default:
 		return xxhash.Sum64(v.Bytes(row))
@@ -144,7 +144,7 @@ func (r *Reader) acquireRows(c *Cursor, l *layout) {
 			return
 		}
 	}
-	c.Values = sql.NewRows(columns, 0)
+	c.Values = col.NewRows(columns, 0)
 }
 
 // acquireScratch returns a cursor without a block, for assembling rows.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"math"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -43,7 +43,7 @@ func (p *DeletedPage) Full() bool {
 // Read returns the deleted rows of t from a timestamp on, with NULL in place of the values that
 // were written since. If the page is full afterwards, the next page must start at next.
 // The rows have the columns that copyLayout requires.
-func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, from int64) (rows *sql.Rows, next int64, err error) {
+func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, from int64) (rows *col.Rows, next int64, err error) {
 	t := table.Frozen()
 	own, _, lost := catalog.HoldsOf(p.View.Records, store.Series(t.ID)).Around(t, p.Deletion) // the first series has all holds
 	p.Lost = p.Lost || lost
@@ -90,7 +90,7 @@ func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, f
 }
 
 // add appends the values of a row that are not newer than upTo.
-func (p *DeletedPage) add(dst *sql.Rows, c *Cursor, row int, upTo block.Version) {
+func (p *DeletedPage) add(dst *col.Rows, c *Cursor, row int, upTo block.Version) {
 	at := dst.Len()
 	selects := func(v block.Version) bool { return !v.NewerThan(upTo) && (p.Only == nil || p.Only(v)) }
 	if !selects(c.Version(row)) {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -30,7 +30,7 @@ type ExportBatch struct {
 	Table *catalog.Table
 	// Rows has the rows or, if Block is set, only their columns. If a super table has many columns, it
 	// may omit the absent ones.
-	Rows *sql.Rows
+	Rows *col.Rows
 	// HLCTimes and Origins hold the version of each row in Rows.
 	HLCTimes []hlc.Timestamp
 	Origins  []id.Cluster
@@ -49,7 +49,7 @@ type batcher struct {
 	take func(*ExportBatch) error
 
 	table    *catalog.Table
-	rows     *sql.Rows         // collected for the next batches
+	rows     *col.Rows         // collected for the next batches
 	versions block.RowVersions // of rows, but not of single values
 	layout   *layout           // of rows
 	maxRows  int
@@ -110,8 +110,8 @@ func (b *batcher) copyBlock(run RowRun) (copied bool, _ error) {
 	return true, b.takeBlock(detached, columns)
 }
 
-func (b *batcher) takeBlock(s block.Standalone, columns []sql.Column) error {
-	return b.take(&ExportBatch{Table: b.table, Rows: sql.NewRows(columns, 0), Block: s})
+func (b *batcher) takeBlock(s block.Standalone, columns []col.Column) error {
+	return b.take(&ExportBatch{Table: b.table, Rows: col.NewRows(columns, 0), Block: s})
 }
 
 // exportedLayout returns the layout in which a run with layout l is exported.
@@ -127,7 +127,7 @@ func (b *batcher) setLayout(l *layout) error {
 	}
 	err := b.flush()
 	columns := l.columnsOf(b.r.wanted)
-	b.rows, b.layout, b.maxRows = sql.NewRows(columns, 0), l, batchRows(columns)
+	b.rows, b.layout, b.maxRows = col.NewRows(columns, 0), l, batchRows(columns)
 	return err
 }
 
@@ -182,7 +182,7 @@ func (b *batcher) takeRows(lo, hi int) error {
 	}
 	rows := b.rows
 	if hi-lo < rows.Len() {
-		rows = sql.NewRows(columns, hi-lo)
+		rows = col.NewRows(columns, hi-lo)
 		rows.Append(b.rows, lo, hi)
 	}
 	hlcTimes, origins := b.versions.Lists(lo, hi)

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -65,9 +65,9 @@ func TestDigestsOfDays(t *testing.T) {
 		{"a row with an old version", []op.Op{restored}, []int64{1}},
 		{"the same once more", []op.Op{restored}, nil},
 		{"a recreated table", []op.Op{op.Trash{Name: "b"}, restored}, []int64{1}},
-		{"another tag", []op.Op{op.SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, nil},
+		{"another tag", []op.Op{op.SetTags{Table: "b", Names: []string{"x"}, Tags: []col.Value{{Type: col.TypeInt, Int: 1}}}}, nil},
 		{"a table dropped", []op.Op{op.Trash{Name: "b"}}, []int64{1}},
-		{"another column", []op.Op{vtest.AddColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})}, []int64{-1, 0, 1, 5}},
+		{"another column", []op.Op{vtest.AddColumn("st", true, col.Column{Name: "more", Type: col.TypeInt})}, []int64{-1, 0, 1, 5}},
 	} {
 		for _, cmd := range step.ops {
 			vtest.Write(t, v, cmd)
@@ -145,7 +145,7 @@ func TestExportCopiesUnchangedBlocks(t *testing.T) {
 	day := vtest.Now.UnixMilli()/dayMillis - 1
 	at := func(row int64) int64 { return day*dayMillis + (row-4000)*1000 } // the first block begins on the day before
 	insert := func(table string, from, to int64) op.Insert {
-		rows := sql.NewRows(testrows.SensorColumns, 0)
+		rows := col.NewRows(testrows.SensorColumns, 0)
 		for row := from; row < to; row++ {
 			rows.Timestamps = append(rows.Timestamps, at(row))
 			rows.Columns[0].Floats = append(rows.Columns[0].Floats, float64(row)/4)
@@ -166,7 +166,7 @@ func TestExportCopiesUnchangedBlocks(t *testing.T) {
 		{"a row in memory", "a*96 a*4096 b*96 b*4096 a*4096 b*4096 a1", insert("a", 20_000, 20_001)},
 		{"an overwritten row", "a*4096 a*96 a*4096 b*96 b*4096 a1 b*4096", insert("a", 5000, 5001)},
 		{"a deleted row", "a*4096 a*96 a*4096 b*4096 b*95 b*4096 a1", op.Delete{Table: "b", Range: block.Range{From: at(5000), To: at(5001)}}},
-		{"a new column", "a*4096 a*4096 a*97 b*4096 b*4096 b*95", vtest.AddColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})},
+		{"a new column", "a*4096 a*4096 a*97 b*4096 b*4096 b*95", vtest.AddColumn("st", true, col.Column{Name: "more", Type: col.TypeInt})},
 	} {
 		if step.change != nil {
 			vtest.Write(t, v, step.change)

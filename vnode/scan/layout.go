@@ -3,7 +3,7 @@ package scan
 import (
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -16,15 +16,15 @@ import (
 // narrow, and has less than half. Layouts are immutable.
 type layout struct {
 	indexes []int        // among the wanted columns, ascending; not nil
-	columns []sql.Column // the wanted column for each index
+	columns []col.Column // the wanted column for each index
 }
 
 // newLayout returns a layout that has at least the given ascending indexes of wanted.
-func newLayout(wanted []sql.Column, indexes []int) *layout {
+func newLayout(wanted []col.Column, indexes []int) *layout {
 	if 2*len(indexes) >= len(wanted) { // the saving is not worth the copy in decodeRun
 		return nil
 	}
-	l := &layout{indexes: indexes, columns: make([]sql.Column, len(indexes))}
+	l := &layout{indexes: indexes, columns: make([]col.Column, len(indexes))}
 	if indexes == nil {
 		l.indexes = []int{}
 	}
@@ -35,7 +35,7 @@ func newLayout(wanted []sql.Column, indexes []int) *layout {
 }
 
 // columnsOf returns the columns of l.
-func (l *layout) columnsOf(wanted []sql.Column) []sql.Column {
+func (l *layout) columnsOf(wanted []col.Column) []col.Column {
 	if l == nil {
 		return wanted
 	}
@@ -51,7 +51,7 @@ func (l *layout) presentIndexes() []int {
 }
 
 // sparse returns rows, which have the layout l, with the index of each column among the wanted ones.
-func (l *layout) sparse(rows *sql.Rows) *block.SparseRows {
+func (l *layout) sparse(rows *col.Rows) *block.SparseRows {
 	if l == nil {
 		return &block.SparseRows{Rows: rows}
 	}
@@ -100,7 +100,7 @@ func (l *layout) covers(o *layout) bool {
 }
 
 // union returns a layout that covers all the given ones. It is the first if that covers the others.
-func union(wanted []sql.Column, layouts ...*layout) *layout {
+func union(wanted []col.Column, layouts ...*layout) *layout {
 	first := layouts[0]
 	if !slices.ContainsFunc(layouts[1:], func(l *layout) bool { return !first.covers(l) }) {
 		return first
@@ -118,7 +118,7 @@ func union(wanted []sql.Column, layouts ...*layout) *layout {
 
 // presentLayout returns the layout of a decoded run, without the columns that are absent in all its rows.
 // Each merge would otherwise multiply the padding of the previous one.
-func (r RowRun) presentLayout(wanted []sql.Column) *layout {
+func (r RowRun) presentLayout(wanted []col.Column) *layout {
 	c := r.Cursor
 	if len(c.Versions.Cells) <= paddingPerValue { // few values are absent
 		return c.layout
@@ -134,7 +134,7 @@ func (r RowRun) presentLayout(wanted []sql.Column) *layout {
 }
 
 // appendValues appends a decoded run to rows, whose layout covers its presentLayout.
-func appendValues(rows *sql.Rows, to *layout, run RowRun) {
+func appendValues(rows *col.Rows, to *layout, run RowRun) {
 	src := run.Cursor
 	rows.Timestamps = append(rows.Timestamps, src.Values.Timestamps[run.Lo:run.Hi]...)
 	for j := range rows.Columns {
@@ -147,7 +147,7 @@ func appendValues(rows *sql.Rows, to *layout, run RowRun) {
 }
 
 // appendRun is like appendValues, and also appends the versions.
-func appendRun(rows *sql.Rows, versions *block.RowVersions, to *layout, run RowRun) {
+func appendRun(rows *col.Rows, versions *block.RowVersions, to *layout, run RowRun) {
 	src, at := run.Cursor, rows.Len()
 	appendValues(rows, to, run)
 	if src.layout.compare(to) == 0 {
@@ -167,9 +167,9 @@ func appendRun(rows *sql.Rows, versions *block.RowVersions, to *layout, run RowR
 }
 
 // addColumns changes the layout of rows and versions to one that covers it. It copies no values.
-func addColumns(rows *sql.Rows, versions *block.RowVersions, wanted []sql.Column, from, to *layout) {
+func addColumns(rows *col.Rows, versions *block.RowVersions, wanted []col.Column, from, to *layout) {
 	old, oldVersions := rows.Columns, *versions
-	rows.Columns, versions.Cells = make([]sql.Values, len(to.columnsOf(wanted))), nil
+	rows.Columns, versions.Cells = make([]col.Values, len(to.columnsOf(wanted))), nil
 	for j, c := range to.columnsOf(wanted) {
 		if k, ok := from.find(to.wantedIndex(j)); ok {
 			rows.Columns[j] = old[k]
@@ -197,17 +197,17 @@ func copyLayout(t catalog.TableWithSchema, l *layout) *layout {
 // tableCopy collects rows of one table, with only the columns that its runs have.
 type tableCopy struct {
 	table  catalog.TableWithSchema
-	rows   *sql.Rows
+	rows   *col.Rows
 	layout *layout // of rows
 }
 
 func newTableCopy(t catalog.TableWithSchema) *tableCopy {
 	l := copyLayout(t, &layout{})
-	return &tableCopy{table: t, rows: sql.NewRows(l.columnsOf(t.ReadSchema.Live()), 0), layout: l}
+	return &tableCopy{table: t, rows: col.NewRows(l.columnsOf(t.ReadSchema.Live()), 0), layout: l}
 }
 
 // layoutWith returns the layout that c needs to take a decoded run, and its columns.
-func (c *tableCopy) layoutWith(run RowRun) (*layout, []sql.Column) {
+func (c *tableCopy) layoutWith(run RowRun) (*layout, []col.Column) {
 	live, l := c.table.ReadSchema.Live(), copyLayout(c.table, run.Cursor.layout)
 	if c.rows.Len() > 0 {
 		l = union(live, c.layout, l)

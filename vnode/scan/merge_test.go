@@ -5,7 +5,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -25,7 +25,7 @@ type cell struct {
 // cellsOf returns the integers of table t.
 func cellsOf(t *testing.T, v *vnode.Vnode) map[cell]int64 {
 	cells := map[cell]int64{}
-	vtest.Must(t, vtest.ScanRows(t, v, vtest.ScanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
+	vtest.Must(t, vtest.ScanRows(t, v, vtest.ScanRequest{Table: "t"}, func(_ *catalog.Table, rows *col.Rows) error {
 		for _, c := range rows.Columns {
 			for row, ts := range rows.Timestamps {
 				if !c.Nulls.Get(row) {
@@ -49,7 +49,7 @@ func TestOverlappingBlocksNeedLittleMemory(t *testing.T) {
 			vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns...)})
 			want := map[cell]int64{}
 			for i := range blocks {
-				rows := sql.NewRows(columns[i:][:width], 0)
+				rows := col.NewRows(columns[i:][:width], 0)
 				for row := range rowsPerBlock {
 					ts := vtest.Now.UnixMilli() + row*(1+i)
 					rows.Timestamps = append(rows.Timestamps, ts)
@@ -90,7 +90,7 @@ func TestPaddingDoesNotMultiply(t *testing.T) {
 		var insert op.Insert
 		for row := range int64(rows) {
 			c := columns[1+i*rows+row]
-			one := vtest.Repeated(c, sql.Value{Int: row}, 1, row*blocks+i, 1)
+			one := vtest.Repeated(c, col.Value{Int: row}, 1, row*blocks+i, 1)
 			want[cell{one.Timestamps[0], c.Name}] = row
 			insert.Tables = append(insert.Tables, op.TableRows{Table: "t", Rows: one})
 		}

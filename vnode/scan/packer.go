@@ -4,9 +4,9 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -25,11 +25,11 @@ import (
 type Builder struct {
 	MaxSpan  int64 // the longest time span of a block
 	schema   *catalog.Schema
-	columns  []sql.Column             // the wanted columns of the runs
+	columns  []col.Column             // the wanted columns of the runs
 	encode   func(*Builder)           // if set, Flush calls it, and uses neither schema nor emit
 	emit     func(*store.Block) error // receives each finished block
 	block    store.Block              // reused for the calls of emit
-	rows     sql.Rows                 // buffered rows that are not encoded yet
+	rows     col.Rows                 // buffered rows that are not encoded yet
 	layout   *layout                  // their subset of columns
 	values   int                      // their values, without those that the Builder has added as padding
 	versions block.RowVersions        // their versions
@@ -42,7 +42,7 @@ type Builder struct {
 // come from a Reader that wants all live columns of schema. emit must copy a block that it wants to keep.
 func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*store.Block) error) {
 	if schema != b.schema {
-		b.schema, b.columns, b.rows = schema, schema.Live(), sql.Rows{}
+		b.schema, b.columns, b.rows = schema, schema.Live(), col.Rows{}
 	}
 	b.block.Series, b.emit = of, emit
 }
@@ -184,8 +184,8 @@ func (b *Builder) emitBlock(lo, hi int, newest block.Version, oldest hlc.Timesta
 // emitSplitRow emits a row that is too large for one block. It emits one block with only the row's
 // timestamp and version, and one for each value.
 func (b *Builder) emitSplitRow(row int) error {
-	emit := func(columns []sql.Values, indexes []int, v block.Version) error {
-		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: indexes}
+	emit := func(columns []col.Values, indexes []int, v block.Version) error {
+		p := block.SparseRows{Rows: &col.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: indexes}
 		b.encoded = block.AppendRowFor(b.encoded[:0], b.schema.BlockTarget(), &p, row)
 		return b.emitBlock(row, row+1, v, v.HLCTime)
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -18,11 +18,11 @@ import (
 const longBytes = 4 << 10
 
 // longRows returns one row for each text.
-func longRows(texts ...string) *sql.Rows {
-	rows := sql.NewRows([]sql.Column{{Name: "s", Type: sql.TypeVarchar, Length: 4 * longBytes}}, len(texts))
+func longRows(texts ...string) *col.Rows {
+	rows := col.NewRows([]col.Column{{Name: "s", Type: col.TypeVarchar, Length: 4 * longBytes}}, len(texts))
 	for i, text := range texts {
 		rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i))
-		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: text})
+		rows.Columns[0].AppendValue(col.Value{Type: col.TypeVarchar, Text: text})
 	}
 	return rows
 }
@@ -33,7 +33,7 @@ func TestLongBlocks(t *testing.T) {
 	v, _ := replica.Leader(t, vnode.Config{})
 	vtest.Write(t, v, op.CreateTable{Name: "x", Columns: testrows.TableColumns(longRows().Columns[0].Column)})
 	a, b := strings.Repeat("a", longBytes), strings.Repeat("b", 2*longBytes)
-	for _, rows := range []*sql.Rows{longRows(a), longRows(b, a, b)} {
+	for _, rows := range []*col.Rows{longRows(a), longRows(b, a, b)} {
 		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "x", Rows: rows}}})
 	}
 	want := []string{"x 0 " + b, "x 1 " + a, "x 2 " + b}
@@ -56,7 +56,7 @@ func TestOverwrittenBlocksAreCompacted(t *testing.T) {
 	for i := range texts {
 		texts[i] = fmt.Sprintf("text number %d", i)
 	}
-	for name, rows := range map[string]*sql.Rows{
+	for name, rows := range map[string]*col.Rows{
 		"a long row": longRows(strings.Repeat("a", longBytes)),
 		"many rows":  longRows(texts...),
 	} {

@@ -3,7 +3,7 @@ package scan
 import (
 	"errors"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -49,7 +49,7 @@ type Visitor struct {
 	Block func(*Summary) (done bool)
 	// Rows receives 1 to BatchRows rows in scan order. ErrStop ends the current table. Any other
 	// error ends the scan, which returns it.
-	Rows func(*sql.Rows) error
+	Rows func(*col.Rows) error
 	// Needs, if set, lets the scan omit rows that have NULL in every column for which it returns true.
 	// column is an index in Query.Columns, or Timestamp. A descending scan asks again as it proceeds.
 	Needs func(column int) bool

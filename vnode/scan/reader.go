@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -72,7 +72,7 @@ type Reader struct {
 // selection holds the columns that a reader returns, and the buffers for them.
 type selection struct {
 	schema      *catalog.Schema
-	wanted      []sql.Column     // the columns that the caller selected, in its order
+	wanted      []col.Column     // the columns that the caller selected, in its order
 	ids         []uint16         // IDs of the wanted columns
 	sortedIDs   []uint16         // ids, ascending
 	byID        []int            // the index in ids of each of sortedIDs; nil if they are equal
@@ -80,7 +80,7 @@ type selection struct {
 	winners     []winner         // scratch of combine; all are zero between calls
 	dec         block.Decoder
 	freeCursors []*Cursor   // released cursors, for reuse
-	freeRows    []*sql.Rows // row buffers of released cursors
+	freeRows    []*col.Rows // row buffers of released cursors
 }
 
 // seriesIterator iterates over the blocks of one series of a table.
@@ -121,7 +121,7 @@ func (r *Reader) Close() {
 
 // SelectColumns selects the columns that runs contain, for all tables with schema s.
 func (r *Reader) SelectColumns(s *catalog.Schema, columns []catalog.Column) {
-	wanted, ids := make([]sql.Column, len(columns)), make([]uint16, len(columns))
+	wanted, ids := make([]col.Column, len(columns)), make([]uint16, len(columns))
 	for i, c := range columns {
 		wanted[i], ids[i] = c.Column, c.ID
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
@@ -22,7 +23,7 @@ import (
 )
 
 // addColumns adds columns to table t and returns their names, the last one first.
-func addColumns(t *testing.T, v *vnode.Vnode, columns []sql.Column) (names []string) {
+func addColumns(t *testing.T, v *vnode.Vnode, columns []col.Column) (names []string) {
 	t.Helper()
 	for _, c := range columns {
 		vtest.Write(t, v, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}})
@@ -46,11 +47,11 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			v, _ := replica.Leader(t, vnode.Config{})
 			vtest.Write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
 			for i := range c.blocks {
-				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
+				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[1], col.Value{Int: i}, int(c.rows), i, c.blocks)}}})
 			}
 			reversed := append(addColumns(t, v, wide[2:]), wide[1].Name)
 			for i := range int64(2 * scan.MaxUnmergedBlocks) { // these are folded with the old blocks
-				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
+				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[len(wide)-1], col.Value{Int: i}, 2, c.blocks, 1+i)}}})
 			}
 			// Each reader calls sample with its results. sample stops it once all blocks are open.
 			check := func(name string, read func(sample func(last int64) error) error) {
@@ -69,7 +70,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			}
 			for name, req := range map[string]vtest.ScanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
 				check(name, func(sample func(int64) error) error {
-					return vtest.ScanRows(t, v, req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
+					return vtest.ScanRows(t, v, req, func(_ *catalog.Table, rows *col.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
 				})
 			}
 			view, table := vtest.LiveView(t, v).OpenAll(), v.Table("t")
@@ -95,23 +96,23 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 	v, _ := replica.Leader(t, vnode.Config{})
 	columns, random := vtest.WidestColumns()[1:sample.Size(40, 10)], rand.New(rand.NewPCG(1, 2))
 	vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns[0])})
-	names, model := []string{columns[0].Name}, map[int64]map[string]sql.Value{}
+	names, model := []string{columns[0].Name}, map[int64]map[string]col.Value{}
 	for i := range int64(16 * len(columns)) {
 		if i > 0 && i%16 == 0 {
 			names = append(names, addColumns(t, v, columns[len(names):][:1])...)
 		}
-		c, value := columns[random.IntN(len(names))], sql.Value{Type: sql.TypeBigInt, Int: i}
+		c, value := columns[random.IntN(len(names))], col.Value{Type: col.TypeBigInt, Int: i}
 		rows := vtest.Repeated(c, value, 150, random.Int64N(50), 1+random.Int64N(20))
 		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}})
 		for _, ts := range rows.Timestamps {
 			if model[ts] == nil {
-				model[ts] = map[string]sql.Value{}
+				model[ts] = map[string]col.Value{}
 			}
 			model[ts][c.Name] = value
 		}
 		if from := vtest.Now.UnixMilli() + 3*i; i%50 == 0 {
 			vtest.Write(t, v, op.Delete{Table: "t", Range: block.Range{From: from, To: from + 20}})
-			maps.DeleteFunc(model, func(ts int64, _ map[string]sql.Value) bool { return from <= ts && ts < from+20 })
+			maps.DeleteFunc(model, func(ts int64, _ map[string]col.Value) bool { return from <= ts && ts < from+20 })
 		}
 	}
 	for range 2 {
@@ -144,7 +145,7 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 		if i == narrowRows {
 			addColumns(t, v, wide[2:])
 		}
-		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[1], sql.Value{Int: i}, 1, i, 1)}}})
+		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[1], col.Value{Int: i}, 1, i, 1)}}})
 	}
 	view := vtest.LiveView(t, v).OpenAll()
 	defer view.Close()
@@ -159,7 +160,7 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 		t.Errorf("the first row was rewritten with schema version %d", version)
 	}
 	count := 0
-	err = vtest.ScanRows(t, v, vtest.ScanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
+	err = vtest.ScanRows(t, v, vtest.ScanRequest{Table: "t"}, func(_ *catalog.Table, rows *col.Rows) error {
 		count += rows.Len()
 		return nil
 	})

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -32,8 +32,8 @@ type Scanner struct {
 	layout       *layout // the columns of out and windowRows; full unless Visitor.Present is set
 	maxBatchRows int
 	batchLimit   int      // the size of the next batch; grows from Query.FirstRows to maxBatchRows
-	out          sql.Rows // the next batch
-	windowRows   sql.Rows // the current window of a backward scan
+	out          col.Rows // the next batch
+	windowRows   col.Rows // the current window of a backward scan
 	summary      Summary
 	tails        Packer // combines short blocks in memory
 	maxBlockSpan int64
@@ -197,11 +197,11 @@ func (s *Scanner) packTail(r *store.Reader, series store.Series, emit func(*stor
 const batchBytes = 2 << 20
 
 // batchRows returns the number of rows in a batch with the given columns.
-func batchRows(columns []sql.Column) int {
+func batchRows(columns []col.Column) int {
 	width := 8
 	for _, c := range columns {
 		width += 8
-		if c.Type.Storage() == sql.StoreBytes {
+		if c.Type.Storage() == col.StoreBytes {
 			width += min(catalog.MaxTextSize(c), 64<<10)
 		}
 	}
@@ -269,7 +269,7 @@ func (s *Scanner) flush() error {
 }
 
 // emit delivers a batch, which is not empty.
-func (s *Scanner) emit(rows *sql.Rows) error {
+func (s *Scanner) emit(rows *col.Rows) error {
 	end := rows.Timestamps[rows.Len()-1]
 	s.advancePast(end, end)
 	s.batchLimit = min(4*s.batchLimit, s.maxBatchRows)

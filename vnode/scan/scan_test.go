@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -20,10 +20,10 @@ import (
 
 func TestVisitFollowsTableList(t *testing.T) {
 	v, _ := replica.Leader(t, vnode.Config{})
-	vtest.Write(t, v, op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	vtest.Write(t, v, op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []col.Column{{Name: "x", Type: col.TypeInt}}})
 	q := scan.Query{Name: "st", Range: block.Range{From: 1, To: vtest.Now.UnixMilli() + 3}}
 	for _, name := range []string{"z", "dropped", "skipped", "a"} {
-		using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+		using := &op.Using{Stable: "st", Tags: []col.Value{{}}}
 		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: vtest.Numbers(1, 1, 1, 2, 2, 2, 3, 3, 3)}}})
 		q.Tables = append(q.Tables, v.Table(name))
 	}
@@ -36,7 +36,7 @@ func TestVisitFollowsTableList(t *testing.T) {
 			}
 			return block.Range{From: vtest.Now.UnixMilli() + 2, To: math.MaxInt64}
 		},
-		Rows: func(rows *sql.Rows) error {
+		Rows: func(rows *col.Rows) error {
 			got = append(got, fmt.Sprint(rows.Len(), " at ", rows.Timestamps[0]-vtest.Now.UnixMilli()))
 			return scan.ErrStop
 		},
@@ -69,7 +69,7 @@ func TestVisitBetweenSmallInserts(t *testing.T) {
 	for len(want) < 800 && !t.Failed() {
 		insert(0)
 		before, rows := len(want), 0
-		count := func(r *sql.Rows) error { rows += r.Len(); return nil }
+		count := func(r *col.Rows) error { rows += r.Len(); return nil }
 		q := vtest.ScanRequest{Table: "t", Descending: rng.IntN(2) == 0}.Query(t, v)
 		if err := v.Visit(t.Context(), q, scan.Visitor{Table: insert, Rows: count}); err != nil || rows != before {
 			t.Fatalf("got %d rows, %v, want the %d that preceded the scan", rows, err, before)
@@ -86,7 +86,7 @@ func TestVisitSummarizesUnflushedRows(t *testing.T) {
 	for _, descending := range []bool{false, true} {
 		vtest.Must(t, v.Visit(t.Context(), vtest.ScanRequest{Table: "g0", Descending: descending}.Query(t, v), scan.Visitor{
 			Block: func(b *scan.Summary) bool { summarized += b.Rows; return b.Columns[0].HasValues },
-			Rows:  func(*sql.Rows) error { return errors.New("rows were decoded") },
+			Rows:  func(*col.Rows) error { return errors.New("rows were decoded") },
 		}))
 	}
 	if summarized != 2*rows {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -61,7 +61,7 @@ func (s *Snapshot) reader() *Reader {
 
 // FirstBatch returns the first batch of rows of the snapshot's only table, and whether more may follow.
 // It ignores Columns, and returns all those that copyLayout requires.
-func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
+func (s *Snapshot) FirstBatch(ctx context.Context) (rows *col.Rows, more bool, err error) {
 	source := NewReader(s.View)
 	source.Tombstones = s.Tombstones
 	defer source.Close()
@@ -89,7 +89,7 @@ func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, e
 // SubtractFrom returns the part of rows that a restore may write without overwriting anything. A value
 // that the table already has becomes NULL, and an existing row that would gain no value is left out.
 // rows must be sorted by time, and the snapshot must have the same columns.
-func (s *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
+func (s *Snapshot) SubtractFrom(ctx context.Context, rows *col.Rows) (*col.Rows, error) {
 	if s.Tables[0] == nil {
 		return nil, fault.ErrNoTable
 	}
@@ -161,7 +161,7 @@ func (s *Snapshot) CoveredBy(ctx context.Context, upTo block.Version) (covered b
 
 // appendAbsentCells appends one row of src with only the columns for which isAbsent is
 // true. It appends nothing if all of those are NULL.
-func appendAbsentCells(dst, src *sql.Rows, row int, isAbsent func(column int) bool) {
+func appendAbsentCells(dst, src *col.Rows, row int, isAbsent func(column int) bool) {
 	gains := false
 	for j := range src.Columns {
 		gains = gains || isAbsent(j) && !src.Columns[j].Nulls.Get(row)
@@ -180,10 +180,10 @@ func appendAbsentCells(dst, src *sql.Rows, row int, isAbsent func(column int) bo
 }
 
 // EmptyLike returns an empty batch with the columns of rows.
-func EmptyLike(rows *sql.Rows) *sql.Rows {
-	columns := make([]sql.Column, len(rows.Columns))
+func EmptyLike(rows *col.Rows) *col.Rows {
+	columns := make([]col.Column, len(rows.Columns))
 	for j := range columns {
 		columns[j] = rows.Columns[j].Column
 	}
-	return sql.NewRows(columns, 0)
+	return col.NewRows(columns, 0)
 }

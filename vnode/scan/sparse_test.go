@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -105,13 +105,13 @@ func TestFieldPerSensorCostsLikeSharedField(t *testing.T) {
 	measure := func(width int) map[string]int {
 		v, log := replica.Leader(t, vnode.Config{})
 		columns := vtest.SensorFields(width)
-		vtest.Write(t, v, op.CreateStable{Name: "opcua", Columns: columns, Tags: []sql.Column{vtest.IntColumn("id")}})
-		fieldOf := func(sensor int) sql.Column { return columns[2+sensor*(width-1)/sensors] }
+		vtest.Write(t, v, op.CreateStable{Name: "opcua", Columns: columns, Tags: []col.Column{vtest.IntColumn("id")}})
+		fieldOf := func(sensor int) col.Column { return columns[2+sensor*(width-1)/sensors] }
 		inserts := make([]op.Op, points+1)
 		for i := range inserts {
 			var insert op.Insert
 			for s := range sensors {
-				rows := sql.NewRows([]sql.Column{fieldOf(s), columns[1]}, 1)
+				rows := col.NewRows([]col.Column{fieldOf(s), columns[1]}, 1)
 				rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+1000*int64(i))
 				rows.Columns[0].AppendFloat(float64(2000+(s+i*i)%97) / 100)
 				rows.Columns[1].AppendText("good")

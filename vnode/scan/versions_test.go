@@ -9,9 +9,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -44,7 +44,7 @@ func TestNullIsNotAbsent(t *testing.T) {
 // versionedChange is a write of some columns or a range tombstone, with its version.
 type versionedChange struct {
 	v    block.Version
-	rows *sql.Rows // nil for a range tombstone
+	rows *col.Rows // nil for a range tombstone
 	span block.Range
 }
 
@@ -143,14 +143,14 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 // The last insert gives all of its columns their values.
 func testManyParts(t *testing.T, width, maxBlocks int) {
 	v, _ := replica.Leader(t, vnode.Config{})
-	columns, want := make([]sql.Column, 200), make([]string, 100)
+	columns, want := make([]col.Column, 200), make([]string, 100)
 	for j := range columns {
-		columns[j] = sql.Column{Name: fmt.Sprint("c", j), Type: sql.TypeInt}
+		columns[j] = col.Column{Name: fmt.Sprint("c", j), Type: col.TypeInt}
 	}
 	vtest.Write(t, v, op.CreateTable{Name: "d", Columns: testrows.TableColumns(columns...)})
 	last := len(columns) - width
 	for j := range last + 1 {
-		rows := sql.NewRows(columns[j:j+width], 0)
+		rows := col.NewRows(columns[j:j+width], 0)
 		for i := range want {
 			rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i))
 			for c := range rows.Columns {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -185,7 +186,7 @@ func (h *handler) write(r *http.Request, s access.Session, policy string, ownPre
 func (h *handler) rejectPolicy(ctx context.Context, s access.Session, policy string, lines []byte) error {
 	reason := fmt.Errorf("retention policy not found: %.64q; "+
 		"a database has only its default policy, so send these lines to the database %s, without a policy",
-		policy, schemaless.PolicyDatabase(s.Database, sql.Truncate(policy, 64)))
+		policy, schemaless.PolicyDatabase(s.Database, printable.Truncate(policy, 64)))
 	_, err := h.writer.Write(ctx, s, protocol, 0, func(b *schemaless.Batch) error {
 		for p := (parser{rest: lines}); p.next(); {
 			b.Reject(p.line, reason)

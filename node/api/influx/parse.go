@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -188,20 +189,20 @@ func (p *parser) parseValue(f *schemaless.Field) bool {
 	b := p.rest
 	switch {
 	case len(b) > 0 && b[0] == '"':
-		f.Type = sql.TypeVarchar
+		f.Type = col.TypeVarchar
 		return p.parseString(f, b[1:])
 	case len(b) > 1 && b[1] == '"' && (b[0] == 'L' || b[0] == 'l'):
-		f.Type = sql.TypeNChar
+		f.Type = col.TypeNChar
 		return p.parseString(f, b[2:]) && utf8.Valid(f.Text)
 	}
 
 	// The most common cases are an integer and a short decimal number.
 	if i, n := parseInt(b); n > 0 && n+1 < len(b) && b[n] == 'i' && valueEnds[b[n+1]] {
-		f.Type, f.Bits, p.rest = sql.TypeBigInt, uint64(i), b[n+1:]
+		f.Type, f.Bits, p.rest = col.TypeBigInt, uint64(i), b[n+1:]
 		return true
 	}
 	if x, n := parseShortDecimal(b); n > 0 && n < len(b) && valueEnds[b[n]] {
-		f.Type, f.Bits, p.rest = sql.TypeDouble, math.Float64bits(x), b[n:]
+		f.Type, f.Bits, p.rest = col.TypeDouble, math.Float64bits(x), b[n:]
 		return true
 	}
 
@@ -209,9 +210,9 @@ func (p *parser) parseValue(f *schemaless.Field) bool {
 	p.rest = b[n:]
 	switch string(b[:n]) {
 	case "t", "T", "true", "True", "TRUE":
-		f.Type, f.Bits = sql.TypeBool, 1
+		f.Type, f.Bits = col.TypeBool, 1
 	case "f", "F", "false", "False", "FALSE":
-		f.Type = sql.TypeBool
+		f.Type = col.TypeBool
 	default:
 		return parseNumber(f, b[:n])
 	}
@@ -292,10 +293,10 @@ func parseShortDecimal(b []byte) (value float64, n int) {
 // maxNumberBytes allows any float64 without an exponent.
 const maxNumberBytes = 2 << 10
 
-var suffixTypes = map[string]sql.Type{
-	"": sql.TypeDouble, "f64": sql.TypeDouble, "f32": sql.TypeFloat,
-	"i": sql.TypeBigInt, "i64": sql.TypeBigInt, "i32": sql.TypeInt, "i16": sql.TypeSmallInt, "i8": sql.TypeTinyInt,
-	"u": sql.TypeUBigInt, "u64": sql.TypeUBigInt, "u32": sql.TypeUInt, "u16": sql.TypeUSmallInt, "u8": sql.TypeUTinyInt,
+var suffixTypes = map[string]col.Type{
+	"": col.TypeDouble, "f64": col.TypeDouble, "f32": col.TypeFloat,
+	"i": col.TypeBigInt, "i64": col.TypeBigInt, "i32": col.TypeInt, "i16": col.TypeSmallInt, "i8": col.TypeTinyInt,
+	"u": col.TypeUBigInt, "u64": col.TypeUBigInt, "u32": col.TypeUInt, "u16": col.TypeUSmallInt, "u8": col.TypeUTinyInt,
 }
 
 // parseNumber parses a decimal number with an optional type suffix. It sets f.OutOfRange if the number is
@@ -306,10 +307,10 @@ func parseNumber(f *schemaless.Field, b []byte) bool {
 		n++
 	}
 	switch f.Type = suffixTypes[string(b[n:])]; {
-	case f.Type == sql.TypeNull, n == 0, n > maxNumberBytes:
-		f.Type, f.OutOfRange = sql.TypeDouble, true
+	case f.Type == col.TypeNull, n == 0, n > maxNumberBytes:
+		f.Type, f.OutOfRange = col.TypeDouble, true
 		return notFinite.Match(b)
-	case f.Type == sql.TypeUBigInt:
+	case f.Type == col.TypeUBigInt:
 		u, err := strconv.ParseUint(string(b[:n]), 10, 64)
 		f.Bits, f.OutOfRange = u, err != nil
 	case f.Type.Integer():
@@ -352,9 +353,9 @@ func parseSeries(key string) (s schemaless.Series, err error) {
 		labels = append(labels, schemaless.Label{Name: string(inKeys.unescape(name)), Value: string(inKeys.unescape(value))})
 	}
 	s.Table, err = schemaless.TableName(s.SuperTable, labels)
-	s.TagNames, s.TagValues = make([]string, len(labels)), make([]sql.Value, len(labels))
+	s.TagNames, s.TagValues = make([]string, len(labels)), make([]col.Value, len(labels))
 	for i, l := range labels {
-		s.TagNames[i], s.TagValues[i] = l.Name, sql.Value{Type: sql.TypeNChar, Text: l.Value}
+		s.TagNames[i], s.TagValues[i] = l.Name, col.Value{Type: col.TypeNChar, Text: l.Value}
 	}
 	return s, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/influxdata/line-protocol/v2/lineprotocol"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -32,9 +33,9 @@ func describe(input string) (lines []string) {
 		}
 		text := fmt.Sprintf("%s %q", s.SuperTable, tags)
 		for _, f := range p.fields {
-			v, ok := map[sql.Type]any{
-				sql.TypeDouble: math.Float64frombits(f.Bits), sql.TypeBigInt: int64(f.Bits), sql.TypeUBigInt: f.Bits,
-				sql.TypeBool: f.Bits == 1, sql.TypeVarchar: string(f.Text),
+			v, ok := map[col.Type]any{
+				col.TypeDouble: math.Float64frombits(f.Bits), col.TypeBigInt: int64(f.Bits), col.TypeUBigInt: f.Bits,
+				col.TypeBool: f.Bits == 1, col.TypeVarchar: string(f.Text),
 			}[f.Type]
 			if !ok {
 				v = f.Type
@@ -89,7 +90,7 @@ var parseCases = map[string]string{
 	`a\ b\,,k\==\ \x,j=1 f\,\ ="\"\\ ,"`:                            `a b, map["j":"1" "k=":" \\x"] f, =string("\ ,)`,
 	`m s="C:\new"`:                                                  `m map[] s=string(C:\new)`,
 	"m i=-9223372036854775808i,u=18446744073709551615u":             `m map[] i=int64(-9223372036854775808) u=uint64(18446744073709551615)`,
-	`m a=1i8,b=1f32,c=L"x"`:                                         `m map[] a=sql.Type(TINYINT) b=sql.Type(FLOAT) c=sql.Type(NCHAR)`,
+	`m a=1i8,b=1f32,c=L"x"`:                                         `m map[] a=col.Type(TINYINT) b=col.Type(FLOAT) c=col.Type(NCHAR)`,
 	"m s=\"a\nb\"\nm":                                               "m map[] s=string(a\nb)|bad 3",
 	"m s=\"open\nm s=\"x\"":                                         "bad 1|m map[] s=string(x)",
 	"m v=9223372036854775808i\nm v=128i8\nm v=-1u\nm v=1e999\nm v=": "bad 1|bad 2|bad 3|bad 4|bad 5",

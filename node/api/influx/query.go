@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -65,7 +66,7 @@ func badRequest(err error) error { return &statusError{http.StatusBadRequest, er
 
 func errorText(err error) string {
 	_, text := outcome.Describe(err)
-	return sql.Truncate(text, maxErrorBytes)
+	return printable.Truncate(text, maxErrorBytes)
 }
 
 // createDatabase is recognized without the parser, so that a collector never waits for the memory of queries.
@@ -102,7 +103,7 @@ func (h *handler) read(w http.ResponseWriter, r *http.Request, s access.Session,
 		return badRequest(err)
 	}
 
-	s.Database = sql.Truncate(form.Get("db"), sql.MaxName)
+	s.Database = printable.Truncate(form.Get("db"), sql.MaxName)
 	request := influxql.Request{
 		Text: form.Get("q"), Params: form.Get("params"), Database: s.Database, Policy: form.Get("rp"),
 		PolicyOf: h.writer.DefaultPolicy,

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -76,7 +76,7 @@ func mostDropped(lines []byte) (dropped int64, _ error) {
 			return 0, errReport
 		}
 		field := p.fields[0]
-		if string(field.Key) != "metrics_dropped" || field.Type != sql.TypeBigInt || field.Bits > math.MaxInt64 {
+		if string(field.Key) != "metrics_dropped" || field.Type != col.TypeBigInt || field.Bits > math.MaxInt64 {
 			return 0, errReport
 		}
 		dropped = max(dropped, int64(field.Bits))

@@ -10,6 +10,7 @@ import (
 	ql "github.com/influxdata/influxql"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -307,11 +308,11 @@ func (r *reading) keepsTimes() bool {
 
 // collect runs a query of newSelect, and adds its rows to the series of r and its companions.
 func (r *reading) collect(ctx context.Context, q *sql.Select) error {
-	collectors := []func([]sql.Values, int){r.collector(len(r.keys), 0)}
+	collectors := []func([]col.Values, int){r.collector(len(r.keys), 0)}
 	for i, other := range r.companions {
 		collectors = append(collectors, other.collector(len(r.keys), 1+i))
 	}
-	return r.table.each(ctx, q, nil, func(columns []sql.Values, row int) {
+	return r.table.each(ctx, q, nil, func(columns []col.Values, row int) {
 		for _, collect := range collectors {
 			collect(columns, row)
 		}
@@ -320,13 +321,13 @@ func (r *reading) collect(ctx context.Context, q *sql.Select) error {
 
 // collector returns a function that adds a row to its series. The row starts with keys tags. position is the
 // place of r among the calls of the query.
-func (r *reading) collector(keys, position int) func(columns []sql.Values, row int) {
+func (r *reading) collector(keys, position int) func(columns []col.Values, row int) {
 	prefix := binary.AppendUvarint(nil, uint64(len(r.table.name)))
 	id := append(prefix, r.table.name...)
 	nameBytes := len(id)
 	var s *series
 
-	return func(columns []sql.Values, row int) {
+	return func(columns []col.Values, row int) {
 		tags, rest := columns[:keys], columns[keys:]
 		times, values, others := &rest[0], &rest[1+position], rest[2:]
 		p := point{time: times.Ints[row] * r.table.unit, value: valueAt(values, row)}

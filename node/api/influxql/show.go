@@ -12,6 +12,7 @@ import (
 	ql "github.com/influxdata/influxql"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -140,7 +141,7 @@ func (l listing) result(all ...*Series) Result {
 // hasSeries reports whether a series meets a condition on tags.
 func (t *table) hasSeries(ctx context.Context, where sql.Expr) (found bool, err error) {
 	q := &sql.Select{Tags: true, Items: items(column("tbname")), Where: where, Limit: &sql.Limit{Count: 1}}
-	err = t.each(ctx, q, nil, func([]sql.Values, int) { found = true })
+	err = t.each(ctx, q, nil, func([]col.Values, int) { found = true })
 	return found, err
 }
 

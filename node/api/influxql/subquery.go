@@ -9,7 +9,7 @@ import (
 	ql "github.com/influxdata/influxql"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 )
 
@@ -37,9 +37,9 @@ func (s *selection) newSubqueryTable(m *alloc.Allocator, name string, tags []str
 
 	m.Charge(keyBytes * int64(1+len(types)+len(tags)))
 	t := &table{name: name, task: s.task, time: column("0"), unit: 1, fields: map[string]key{}, tags: map[string]key{}}
-	columns := []sql.Column{{Name: "0", Type: sql.TypeTimestamp}}
+	columns := []col.Column{{Name: "0", Type: col.TypeTimestamp}}
 	add := func(typ ql.DataType) key {
-		c := sql.Column{Name: strconv.Itoa(len(columns)), Type: sqlTypes[typ].Type, Length: 8}
+		c := col.Column{Name: strconv.Itoa(len(columns)), Type: sqlTypes[typ].Type, Length: 8}
 		columns = append(columns, c)
 		return key{typ: typ, expr: column(c.Name), index: len(columns) - 1}
 	}

@@ -7,6 +7,7 @@ import (
 
 	ql "github.com/influxdata/influxql"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -14,70 +15,70 @@ import (
 // This file converts types and values between InfluxQL and SQL, and builds the nodes of SQL's syntax tree.
 
 // typeOf returns ql.Unknown for the binary types, which InfluxQL lacks.
-func typeOf(t sql.Type) ql.DataType {
+func typeOf(t col.Type) ql.DataType {
 	switch {
-	case t == sql.TypeBool:
+	case t == col.TypeBool:
 		return ql.Boolean
-	case t == sql.TypeUBigInt:
+	case t == col.TypeUBigInt:
 		return ql.Unsigned
-	case t == sql.TypeVarchar, t == sql.TypeNChar:
+	case t == col.TypeVarchar, t == col.TypeNChar:
 		return ql.String
-	case t.Storage() == sql.StoreInts:
+	case t.Storage() == col.StoreInts:
 		return ql.Integer
-	case t.Storage() == sql.StoreFloats:
+	case t.Storage() == col.StoreFloats:
 		return ql.Float
 	}
 	return ql.Unknown
 }
 
-var sqlTypes = map[ql.DataType]sql.Column{
-	ql.Float:    {Type: sql.TypeDouble, Length: 8},
-	ql.Integer:  {Type: sql.TypeBigInt, Length: 8},
-	ql.Unsigned: {Type: sql.TypeUBigInt, Length: 8},
-	ql.Boolean:  {Type: sql.TypeBool, Length: 1},
-	ql.String:   {Type: sql.TypeVarchar, Length: 16 << 10},
-	ql.Tag:      {Type: sql.TypeVarchar, Length: 16 << 10}, // the limit for all tags of a table
+var sqlTypes = map[ql.DataType]col.Column{
+	ql.Float:    {Type: col.TypeDouble, Length: 8},
+	ql.Integer:  {Type: col.TypeBigInt, Length: 8},
+	ql.Unsigned: {Type: col.TypeUBigInt, Length: 8},
+	ql.Boolean:  {Type: col.TypeBool, Length: 1},
+	ql.String:   {Type: col.TypeVarchar, Length: 16 << 10},
+	ql.Tag:      {Type: col.TypeVarchar, Length: 16 << 10}, // the limit for all tags of a table
 }
 
 func isNumeric(t ql.DataType) bool { return t == ql.Float || t == ql.Integer || t == ql.Unsigned }
 
 // valueAt returns a value as Row holds it.
-func valueAt(v *sql.Values, row int) any {
+func valueAt(v *col.Values, row int) any {
 	switch {
-	case v.Type == sql.TypeNull, v.Nulls.Get(row):
+	case v.Type == col.TypeNull, v.Nulls.Get(row):
 		return nil
-	case v.Type == sql.TypeDouble:
+	case v.Type == col.TypeDouble:
 		return v.Floats[row]
-	case v.Type == sql.TypeFloat: // 0.1, and not 0.10000000149
+	case v.Type == col.TypeFloat: // 0.1, and not 0.10000000149
 		shortest, _ := strconv.ParseFloat(strconv.FormatFloat(v.Floats[row], 'g', -1, 32), 64) // it is a valid number
 		return shortest
-	case v.Type == sql.TypeBool:
+	case v.Type == col.TypeBool:
 		return v.Ints[row] != 0
-	case v.Type == sql.TypeUBigInt:
+	case v.Type == col.TypeUBigInt:
 		return uint64(v.Ints[row])
-	case v.Type.Storage() == sql.StoreInts:
+	case v.Type.Storage() == col.StoreInts:
 		return v.Ints[row]
 	}
 	return string(v.Bytes(row))
 }
 
 // sqlValue is the inverse of valueAt. SQL has neither NaN nor infinities, so they become NULL.
-func sqlValue(value any) sql.Value {
+func sqlValue(value any) col.Value {
 	switch v := value.(type) {
 	case float64:
 		if !math.IsNaN(v) && !math.IsInf(v, 0) {
-			return sql.Value{Type: sql.TypeDouble, Float: v}
+			return col.Value{Type: col.TypeDouble, Float: v}
 		}
 	case int64:
-		return sql.Value{Type: sql.TypeBigInt, Int: v}
+		return col.Value{Type: col.TypeBigInt, Int: v}
 	case uint64:
-		return sql.Value{Type: sql.TypeUBigInt, Int: int64(v)}
+		return col.Value{Type: col.TypeUBigInt, Int: int64(v)}
 	case bool:
-		return sql.Bool(v)
+		return col.Bool(v)
 	case string:
-		return sql.Value{Type: sql.TypeVarchar, Text: v}
+		return col.Value{Type: col.TypeVarchar, Text: v}
 	}
-	return sql.Value{}
+	return col.Value{}
 }
 
 // valueBytes returns the memory that a value takes beside its interface.

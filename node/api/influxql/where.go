@@ -11,6 +11,7 @@ import (
 	ql "github.com/influxdata/influxql"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -67,7 +68,7 @@ func isUnquotedDate(e ql.Expr) bool { return expr.CheckQuotedDate(dateArithmetic
 func dateArithmetic(e ql.Expr) sql.Expr {
 	switch e := unwrap(e).(type) {
 	case *ql.IntegerLiteral:
-		return &sql.Literal{Value: sql.Value{Type: sql.TypeBigInt, Int: e.Val}}
+		return &sql.Literal{Value: col.Value{Type: col.TypeBigInt, Int: e.Val}}
 	case *ql.BinaryExpr:
 		op := map[ql.Token]sql.Op{ql.SUB: sql.OpSub, ql.DIV: sql.OpDiv}[e.Op]
 		return &sql.Binary{Op: op, X: dateArithmetic(e.LHS), Y: dateArithmetic(e.RHS)}
@@ -169,7 +170,7 @@ func (k key) equals(value string) sql.Expr {
 // readsFields reports whether a condition on a super table, which may be nil, depends on more than tags.
 func (t *table) readsFields(condition sql.Expr) (found bool) {
 	sql.Walk(condition, func(e sql.Expr) bool {
-		if ref, ok := e.(*sql.Ref); ok && slices.ContainsFunc(t.schema.Columns, func(c sql.Column) bool { return c.Name == ref.Name }) {
+		if ref, ok := e.(*sql.Ref); ok && slices.ContainsFunc(t.schema.Columns, func(c col.Column) bool { return c.Name == ref.Name }) {
 			found = true
 		}
 		return !found

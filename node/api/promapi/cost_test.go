@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/storage"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -127,7 +128,7 @@ func FuzzMatcher(tf *testing.F) {
 	f.Add("job", `{"a":1}`)
 	f.Add("a'`", "\\' OR 1=1 --\x00\xff\\%")
 	metrics := newTable("metrics", route.Schema{
-		Columns: []sql.Column{{Name: "ts"}, {Name: "v", Type: sql.TypeDouble}}, Tags: []sql.Column{{Name: "labels", Type: sql.TypeJSON}},
+		Columns: []col.Column{{Name: "ts"}, {Name: "v", Type: col.TypeDouble}}, Tags: []col.Column{{Name: "labels", Type: col.TypeJSON}},
 	})
 	f.Fuzz(func(t *testing.T, name, value string) {
 		decodeMembers(labels.NewBuilder(labels.EmptyLabels()), value)

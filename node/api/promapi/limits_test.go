@@ -17,8 +17,8 @@ import (
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -90,10 +90,10 @@ func TestKindsOfErrors(t *testing.T) {
 
 // A matcher that is no condition is still applied, but all tables are listed for it.
 func TestMatchersUseTheTagIndex(t *testing.T) {
-	columns := []sql.Column{{Name: "ts"}, {Name: "v", Type: sql.TypeDouble}}
-	typed := newTable("s", route.Schema{Columns: columns, Tags: []sql.Column{{Name: "n", Type: sql.TypeInt}, {Name: "k", Type: sql.TypeNChar}, {Name: "f", Type: sql.TypeDouble}}})
-	withJSON := newTable("s", route.Schema{Columns: columns, Tags: []sql.Column{{Name: "j", Type: sql.TypeJSON}}})
-	remote := newTable("metrics", route.Schema{Columns: columns, Tags: []sql.Column{{Name: "labels", Type: sql.TypeJSON}}})
+	columns := []col.Column{{Name: "ts"}, {Name: "v", Type: col.TypeDouble}}
+	typed := newTable("s", route.Schema{Columns: columns, Tags: []col.Column{{Name: "n", Type: col.TypeInt}, {Name: "k", Type: col.TypeNChar}, {Name: "f", Type: col.TypeDouble}}})
+	withJSON := newTable("s", route.Schema{Columns: columns, Tags: []col.Column{{Name: "j", Type: col.TypeJSON}}})
+	remote := newTable("metrics", route.Schema{Columns: columns, Tags: []col.Column{{Name: "labels", Type: col.TypeJSON}}})
 	anyOf := func(n int) string {
 		return `k=~"` + strings.Join(strings.Split("abcdefghijklmnopq"[:n], ""), "x|") + `x"`
 	}

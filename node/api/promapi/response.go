@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/prometheus/promql"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -42,7 +42,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 		status, kind = http.StatusUnprocessableEntity, "execution"
 	}
 	api.WriteSenderHeader(w, r, status)
-	body := map[string]string{"status": "error", "errorType": kind, "error": sql.Truncate(text, maxErrorBytes)}
+	body := map[string]string{"status": "error", "errorType": kind, "error": printable.Truncate(text, maxErrorBytes)}
 	_ = json.NewEncoder(w).Encode(body) // the client has disconnected
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -23,12 +24,12 @@ import (
 // columns, so it also works at a hub.
 
 // hasLabelsTag reports whether the tags are those of remote write.
-func hasLabelsTag(tags []sql.Column) bool {
-	return len(tags) == 1 && tags[0].Type == sql.TypeJSON && tags[0].Name == "labels"
+func hasLabelsTag(tags []col.Column) bool {
+	return len(tags) == 1 && tags[0].Type == col.TypeJSON && tags[0].Name == "labels"
 }
 
 // summaryMetrics returns the metrics of a summary.
-func summaryMetrics(table string, columns []sql.Column) (list []metric) {
+func summaryMetrics(table string, columns []col.Column) (list []metric) {
 	isMetric := map[string]bool{}
 	for _, c := range columns {
 		isMetric[c.Name] = samples.IsValue(c.Type) && !fit.IsBookkeeping(c.Name)

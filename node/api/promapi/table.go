@@ -12,7 +12,9 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/samples"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -33,7 +35,7 @@ var hashedName = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
 type table struct {
 	name        string
 	time        sql.Expr
-	tags        []sql.Column
+	tags        []col.Column
 	labelNames  []string // by tag
 	metrics     []metric
 	remoteWrite bool
@@ -72,11 +74,11 @@ func (m metric) setName(b *labels.Builder) {
 func column(name string) sql.Expr { return &sql.Ref{Name: name} }
 
 func textLiteral(s string) sql.Expr {
-	return &sql.Literal{Value: sql.Value{Type: sql.TypeVarchar, Text: s}}
+	return &sql.Literal{Value: col.Value{Type: col.TypeVarchar, Text: s}}
 }
 
 func intLiteral(n int64) sql.Expr {
-	return &sql.Literal{Value: sql.Value{Type: sql.TypeBigInt, Int: n}}
+	return &sql.Literal{Value: col.Value{Type: col.TypeBigInt, Int: n}}
 }
 
 // join combines operands with an operator. It returns nil if there are none.
@@ -96,16 +98,16 @@ func newTable(name string, schema route.Schema) *table {
 	for _, tag := range schema.Tags {
 		t.labelNames = append(t.labelNames, schemaless.LabelName(tag.Name, schema.Columns))
 	}
-	has := func(name string, typ sql.Type) bool {
-		return slices.ContainsFunc(schema.Columns, func(c sql.Column) bool { return c.Name == name && c.Type == typ })
+	has := func(name string, typ col.Type) bool {
+		return slices.ContainsFunc(schema.Columns, func(c col.Column) bool { return c.Name == name && c.Type == typ })
 	}
-	t.remoteWrite = !t.isSummary && schemaless.IsRemoteWriteName(name) && t.hasJSONTag() && has("v", sql.TypeDouble)
+	t.remoteWrite = !t.isSummary && schemaless.IsRemoteWriteName(name) && t.hasJSONTag() && has("v", col.TypeDouble)
 	switch {
-	case slices.ContainsFunc(slices.Concat(schema.Columns, schema.Tags), func(c sql.Column) bool { return c.Name == tableLabel }):
+	case slices.ContainsFunc(slices.Concat(schema.Columns, schema.Tags), func(c col.Column) bool { return c.Name == tableLabel }):
 		// SQL cannot select the names of its child tables, so it has no metrics.
 	case t.isSummary:
 		t.metrics = summaryMetrics(name, schema.Columns)
-	case t.remoteWrite && has("bits", sql.TypeUBigInt):
+	case t.remoteWrite && has("bits", col.TypeUBigInt):
 		t.metrics = []metric{{columns: []sql.Expr{column("v"), column("bits")}}}
 	case t.remoteWrite: // as TDengine creates it
 		t.metrics = []metric{{columns: []sql.Expr{column("v")}}}
@@ -119,7 +121,7 @@ func newTable(name string, schema route.Schema) *table {
 	return t
 }
 
-func (t *table) hasJSONTag() bool { return len(t.tags) == 1 && t.tags[0].Type == sql.TypeJSON }
+func (t *table) hasJSONTag() bool { return len(t.tags) == 1 && t.tags[0].Type == col.TypeJSON }
 
 // Matchers beyond these limits are not translated to SQL.
 const (
@@ -177,8 +179,8 @@ func (t *table) condition(m matcher) sql.Expr {
 			return nil
 		case typ.Integer() && err == nil:
 			equals.Y = intLiteral(n)
-		case typ == sql.TypeVarchar, typ == sql.TypeNChar,
-			typ == sql.TypeJSON && (t.remoteWrite || !json.Valid([]byte(v))): // "1" may be stored as a number
+		case typ == col.TypeVarchar, typ == col.TypeNChar,
+			typ == col.TypeJSON && (t.remoteWrite || !json.Valid([]byte(v))): // "1" may be stored as a number
 			equals.Y = textLiteral(v)
 		default:
 			return nil
@@ -189,17 +191,17 @@ func (t *table) condition(m matcher) sql.Expr {
 }
 
 // operand returns the SQL expression for a label and its type, or TypeNull if there is none.
-func (t *table) operand(label string) (sql.Expr, sql.Type) {
+func (t *table) operand(label string) (sql.Expr, col.Type) {
 	switch i := slices.Index(t.labelNames, label); {
 	case !t.remoteWrite && label == model.MetricNameLabel:
 	case !t.remoteWrite && label == tableLabel:
-		return tableName, sql.TypeVarchar
+		return tableName, col.TypeVarchar
 	case t.hasJSONTag():
-		return &sql.Binary{Op: sql.OpKey, X: column(t.tags[0].Name), Y: textLiteral(label)}, sql.TypeJSON
+		return &sql.Binary{Op: sql.OpKey, X: column(t.tags[0].Name), Y: textLiteral(label)}, col.TypeJSON
 	case i >= 0:
 		return column(t.tags[i].Name), t.tags[i].Type
 	}
-	return nil, sql.TypeNull
+	return nil, col.TypeNull
 }
 
 // tagHint returns a hint about the value of a label that omits no table yet, or nil if there can be none.
@@ -223,7 +225,7 @@ func (t *table) prefixHint(matchers []matcher) *route.TagHint {
 			continue
 		}
 		if h := t.tagHint(m.Name); h != nil {
-			h.Prefix = sql.Truncate(m.pattern.prefix, route.MaxNameBytes)
+			h.Prefix = printable.Truncate(m.pattern.prefix, route.MaxNameBytes)
 			return h
 		}
 	}
@@ -231,16 +233,16 @@ func (t *table) prefixHint(matchers []matcher) *route.TagHint {
 }
 
 // setLabels resets b to the labels of a row of selectChildren. NULL and empty tags are omitted.
-func (t *table) setLabels(b *labels.Builder, columns []sql.Values, row int) {
+func (t *table) setLabels(b *labels.Builder, columns []col.Values, row int) {
 	b.Reset(labels.EmptyLabels())
 	for i, label := range t.labelNames {
 		switch v := columns[i+1].Value(row); {
 		case v.IsNull():
-		case v.Type == sql.TypeJSON:
+		case v.Type == col.TypeJSON:
 			decodeMembers(b, v.Text)
 		case v.Type.Binary():
 			b.Set(label, fmt.Sprintf(`\x%x`, v.Text))
-		case v.Type.Storage() == sql.StoreBytes:
+		case v.Type.Storage() == col.StoreBytes:
 			b.Set(label, v.Text)
 		default:
 			b.Set(label, v.SQL())

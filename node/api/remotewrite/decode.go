@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
@@ -95,7 +95,7 @@ type decoder struct {
 func decodeRequest(body []byte, b batch) error {
 	d := decoder{
 		batch:  b,
-		fields: []schemaless.Field{{Key: []byte("v"), Type: sql.TypeDouble}, {Key: []byte("bits"), Type: sql.TypeUBigInt}},
+		fields: []schemaless.Field{{Key: []byte("v"), Type: col.TypeDouble}, {Key: []byte("bits"), Type: col.TypeUBigInt}},
 	}
 	m := message{rest: body}
 	for m.next() {
@@ -172,7 +172,7 @@ func (d *decoder) decodeSample(encoded []byte) error {
 		d.batch.Reject(d.position, errMalformed)
 		return nil
 	}
-	finite := sql.TypeDouble.HoldsFloat(math.Float64frombits(value))
+	finite := col.TypeDouble.HoldsFloat(math.Float64frombits(value))
 	d.fields[0].Bits, d.fields[0].Null = value, !finite
 	d.fields[1].Bits, d.fields[1].Null = value, finite
 	return d.batch.Add(d.position, int64(ts), time.Millisecond, d.fields)
@@ -202,7 +202,7 @@ func parseSeries(key string) (s schemaless.Series, err error) {
 	e.SetEscapeHTML(false)
 	_ = e.Encode(object) // strings always encode
 	s.SuperTable, s.TagNames = "metrics", []string{"labels"}
-	s.TagValues = []sql.Value{{Type: sql.TypeJSON, Text: strings.TrimSpace(text.String())}}
+	s.TagValues = []col.Value{{Type: col.TypeJSON, Text: strings.TrimSpace(text.String())}}
 	s.Table, err = schemaless.TableName("", labels)
 	return s, err
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -236,8 +237,8 @@ func (c *csvResponse) writePage(result *query.Result, kinds []csvformat.Kind, ti
 }
 
 // writeCell writes one value. It returns scratch, which it may have grown.
-func (c *csvResponse) writeCell(scratch []byte, kind csvformat.Kind, v *sql.Values, row int, times *timeFormatter) []byte {
-	if kind == csvformat.Text && v.Type.Storage() == sql.StoreBytes && !v.Nulls.Get(row) {
+func (c *csvResponse) writeCell(scratch []byte, kind csvformat.Kind, v *col.Values, row int, times *timeFormatter) []byte {
+	if kind == csvformat.Text && v.Type.Storage() == col.StoreBytes && !v.Nulls.Get(row) {
 		c.csv.Text(string(v.Bytes(row)))
 		return scratch
 	}

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
@@ -42,7 +42,7 @@ func (e *encoder) appendAffected(b []byte, affected int64) []byte {
 }
 
 // appendHead appends the part of a response that precedes the rows.
-func appendHead(b []byte, columns []sql.Values) []byte {
+func appendHead(b []byte, columns []col.Values) []byte {
 	b = append(b, `{"code":0,"column_meta":[`...)
 	for i := range columns {
 		if i > 0 {
@@ -60,8 +60,8 @@ func appendHead(b []byte, columns []sql.Values) []byte {
 	return append(b, `],"data":[`...)
 }
 
-func typeName(c *sql.Column) string {
-	if c.Type == sql.TypeDecimal {
+func typeName(c *col.Column) string {
+	if c.Type == col.TypeDecimal {
 		return "DECIMAL(" + strconv.Itoa(c.Length) + "," + strconv.Itoa(c.Scale) + ")"
 	}
 	return c.Type.String()
@@ -125,7 +125,7 @@ func (e *encoder) appendRows(
 }
 
 // keys returns the encoded object key of each column, or nil if rows are arrays.
-func (e *encoder) keys(columns []sql.Values) [][]byte {
+func (e *encoder) keys(columns []col.Values) [][]byte {
 	if !e.asMaps {
 		return nil
 	}
@@ -136,27 +136,27 @@ func (e *encoder) keys(columns []sql.Values) [][]byte {
 	return keys
 }
 
-func appendCell(b []byte, v *sql.Values, row int, times *timeFormatter) []byte {
-	if v.Nulls.Get(row) || v.Type.Storage() == sql.StoreNone {
+func appendCell(b []byte, v *col.Values, row int, times *timeFormatter) []byte {
+	if v.Nulls.Get(row) || v.Type.Storage() == col.StoreNone {
 		return append(b, "null"...)
 	}
 	switch v.Type {
-	case sql.TypeBool:
+	case col.TypeBool:
 		return strconv.AppendBool(b, v.Ints[row] != 0)
-	case sql.TypeTimestamp:
+	case col.TypeTimestamp:
 		return times.append(b, v.Ints[row])
-	case sql.TypeUBigInt:
+	case col.TypeUBigInt:
 		return strconv.AppendUint(b, uint64(v.Ints[row]), 10)
-	case sql.TypeFloat:
+	case col.TypeFloat:
 		return api.AppendJSONFloat(b, v.Floats[row], 32)
-	case sql.TypeDouble:
+	case col.TypeDouble:
 		return api.AppendJSONFloat(b, v.Floats[row], 64)
-	case sql.TypeVarBinary, sql.TypeGeometry, sql.TypeBlob:
+	case col.TypeVarBinary, col.TypeGeometry, col.TypeBlob:
 		return appendHex(b, v.Bytes(row))
-	case sql.TypeJSON:
+	case col.TypeJSON:
 		return append(b, v.Bytes(row)...)
 	}
-	if v.Type.Storage() == sql.StoreInts {
+	if v.Type.Storage() == col.StoreInts {
 		return strconv.AppendInt(b, v.Ints[row], 10)
 	}
 	return api.AppendJSONString(b, v.Bytes(row))
@@ -176,7 +176,7 @@ type timeZone = *time.Location
 // after the time of day.
 type timeFormatter struct {
 	zone      timeZone
-	precision sql.Precision
+	precision col.Precision
 
 	from, to int64  // the Unix times [from, to) have the date and zone offset of head and tail
 	midnight int64  // the Unix time of 00:00:00 on that date, at that offset

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -26,20 +26,20 @@ func render(t *testing.T, a *encoder, r *query.Result) string {
 }
 
 func sample() *query.Result {
-	column := func(name string, typ sql.Type, length int, values ...sql.Value) sql.Values {
-		v := sql.Values{Column: sql.Column{Name: name, Type: typ, Length: length}}
+	column := func(name string, typ col.Type, length int, values ...col.Value) col.Values {
+		v := col.Values{Column: col.Column{Name: name, Type: typ, Length: length}}
 		for _, x := range values {
 			v.AppendValue(x)
 		}
 		return v
 	}
 	at := time.Date(2024, 5, 1, 8, 0, 0, 0, time.UTC).UnixMilli()
-	return &query.Result{Rows: 2, Columns: []sql.Values{
-		column("ts", sql.TypeTimestamp, 0, sql.Value{Type: sql.TypeTimestamp, Int: at}, sql.Value{Type: sql.TypeTimestamp, Int: at + 1000}),
-		column("temp", sql.TypeFloat, 0, sql.Value{Type: sql.TypeFloat, Float: 21.5}, sql.Value{}),
-		column("site", sql.TypeVarchar, 32, sql.Value{Type: sql.TypeVarchar, Text: "roof"}, sql.Value{Type: sql.TypeVarchar, Text: "roof"}),
-		column("note", sql.TypeNChar, 16, sql.Value{Type: sql.TypeNChar, Text: "ok"}, sql.Value{}),
-		column("n", sql.TypeBigInt, 0, sql.Value{Type: sql.TypeBigInt, Int: 7}, sql.Value{Type: sql.TypeBigInt, Int: 8}),
+	return &query.Result{Rows: 2, Columns: []col.Values{
+		column("ts", col.TypeTimestamp, 0, col.Value{Type: col.TypeTimestamp, Int: at}, col.Value{Type: col.TypeTimestamp, Int: at + 1000}),
+		column("temp", col.TypeFloat, 0, col.Value{Type: col.TypeFloat, Float: 21.5}, col.Value{}),
+		column("site", col.TypeVarchar, 32, col.Value{Type: col.TypeVarchar, Text: "roof"}, col.Value{Type: col.TypeVarchar, Text: "roof"}),
+		column("note", col.TypeNChar, 16, col.Value{Type: col.TypeNChar, Text: "ok"}, col.Value{}),
+		column("n", col.TypeBigInt, 0, col.Value{Type: col.TypeBigInt, Int: 7}, col.Value{Type: col.TypeBigInt, Int: 8}),
 	}}
 }
 
@@ -98,15 +98,15 @@ func TestFloats(t *testing.T) {
 
 func TestTimes(t *testing.T) {
 	for _, c := range []struct {
-		precision sql.Precision
+		precision col.Precision
 		ts        int64
 		want      string
 	}{
-		{sql.Millisecond, 1714550400123, `"2024-05-01T08:00:00.123Z"`},
-		{sql.Microsecond, 1714550400123456, `"2024-05-01T08:00:00.123456Z"`},
-		{sql.Nanosecond, 1714550400123456789, `"2024-05-01T08:00:00.123456789Z"`},
-		{sql.Millisecond, 0, `"1970-01-01T00:00:00.000Z"`},
-		{sql.Millisecond, -1, `"1969-12-31T23:59:59.999Z"`},
+		{col.Millisecond, 1714550400123, `"2024-05-01T08:00:00.123Z"`},
+		{col.Microsecond, 1714550400123456, `"2024-05-01T08:00:00.123456Z"`},
+		{col.Nanosecond, 1714550400123456789, `"2024-05-01T08:00:00.123456789Z"`},
+		{col.Millisecond, 0, `"1970-01-01T00:00:00.000Z"`},
+		{col.Millisecond, -1, `"1969-12-31T23:59:59.999Z"`},
 	} {
 		text := timeFormatter{precision: c.precision}
 		text.append(nil, 5) // the text cached for another row must not be reused

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/timezone"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -128,7 +129,7 @@ func (c *conn) setOptions(req *request) error {
 // loadZone returns the time zone with an IANA name, or nil if name is empty.
 func loadZone(name string) (*time.Location, error) {
 	const maxNameBytes = 64
-	name = sql.Truncate(name, maxNameBytes)
+	name = printable.Truncate(name, maxNameBytes)
 	if name == "" {
 		return nil, nil
 	}

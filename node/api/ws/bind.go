@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -29,14 +30,14 @@ var (
 )
 
 // rowFunc receives a value for each placeholder. first is true for the first row of a table.
-type rowFunc func(values []sql.Value, first bool) error
+type rowFunc func(values []col.Value, first bool) error
 
 // binding holds the unread part of each section, and the current table.
 type binding struct {
 	nameLengths, names, tags, columns unpack.Reader
 
 	params  []sql.Param
-	values  []sql.Value // by placeholder
+	values  []col.Value // by placeholder
 	vectors []vector    // by placeholder; used only for columns
 }
 
@@ -56,7 +57,7 @@ func decodeBinding(data []byte, p *sql.Prepared, emit rowFunc) error {
 		}
 		return lengths, content
 	}
-	b := binding{params: p.Params, values: make([]sql.Value, len(p.Params)), vectors: make([]vector, len(p.Params))}
+	b := binding{params: p.Params, values: make([]col.Value, len(p.Params)), vectors: make([]vector, len(p.Params))}
 	b.nameLengths, b.names = section(2)
 	_, b.tags = section(4)
 	_, b.columns = section(4)
@@ -93,7 +94,7 @@ func (b *binding) beginTable() (rows int, err error) {
 			if len(name) == 0 {
 				return 0, errBindFormat
 			}
-			b.values[i] = sql.Value{Type: sql.TypeVarchar, Text: string(bytes.TrimSuffix(name, []byte{0}))}
+			b.values[i] = col.Value{Type: col.TypeVarchar, Text: string(bytes.TrimSuffix(name, []byte{0}))}
 		case sql.ParamTag:
 			v := readVector(&b.tags)
 			if b.values[i], err = v.next(); err != nil {
@@ -114,7 +115,7 @@ func (b *binding) beginTable() (rows int, err error) {
 //	uint8        1 if n uint32 lengths follow
 //	uint32       length of the data, which may be absent if all values are NULL
 type vector struct {
-	typ           sql.Type
+	typ           col.Type
 	nulls         []byte
 	lengths, data unpack.Reader
 }
@@ -123,7 +124,7 @@ type vector struct {
 func readVector(r *unpack.Reader) vector {
 	r.Uint32() // the total length
 	typ, n := r.Uint32(), uint64(r.Uint32())
-	v := vector{typ: sql.Type(typ), nulls: r.Bytes(n)}
+	v := vector{typ: col.Type(typ), nulls: r.Bytes(n)}
 	if r.Byte() != 0 {
 		v.lengths = unpack.From(r.Bytes(4 * n))
 	}
@@ -135,9 +136,9 @@ func readVector(r *unpack.Reader) vector {
 }
 
 // next consumes one value.
-func (v *vector) next() (sql.Value, error) {
+func (v *vector) next() (col.Value, error) {
 	if len(v.nulls) == 0 {
-		return sql.Value{}, errBindFormat
+		return col.Value{}, errBindFormat
 	}
 	null, size := v.nulls[0] != 0, uint64(v.typ.Width())
 	v.nulls = v.nulls[1:]
@@ -147,36 +148,36 @@ func (v *vector) next() (sql.Value, error) {
 	raw := v.data.Bytes(size)
 	switch {
 	case null:
-		return sql.Value{}, nil
-	case v.typ.Storage() == sql.StoreNone:
-		return sql.Value{}, checkBoundType(v.typ)
+		return col.Value{}, nil
+	case v.typ.Storage() == col.StoreNone:
+		return col.Value{}, checkBoundType(v.typ)
 	case cmp.Or(v.data.Err(), v.lengths.Err()) != nil:
-		return sql.Value{}, errBindFormat
+		return col.Value{}, errBindFormat
 	}
 	return valueOf(v.typ, raw), nil
 }
 
 // checkBoundType returns an error if no column can store a value of type t.
-func checkBoundType(t sql.Type) error {
+func checkBoundType(t col.Type) error {
 	switch {
-	case t == sql.TypeDecimal:
-		return sql.ErrDecimal
-	case !t.Valid() || t.Storage() == sql.StoreNone:
+	case t == col.TypeDecimal:
+		return col.ErrDecimal
+	case !t.Valid() || t.Storage() == col.StoreNone:
 		return errBindFormat
 	}
 	return nil
 }
 
-func valueOf(t sql.Type, raw []byte) sql.Value {
-	v := sql.Value{Type: t}
+func valueOf(t col.Type, raw []byte) col.Value {
+	v := col.Value{Type: t}
 	switch {
-	case t.Storage() == sql.StoreBytes:
+	case t.Storage() == col.StoreBytes:
 		v.Text = string(raw)
-	case t == sql.TypeFloat:
+	case t == col.TypeFloat:
 		v.Float = float64(math.Float32frombits(le.Uint32(raw)))
-	case t == sql.TypeDouble:
+	case t == col.TypeDouble:
 		v.Float = math.Float64frombits(le.Uint64(raw))
-	case t >= sql.TypeTinyInt && t <= sql.TypeInt:
+	case t >= col.TypeTinyInt && t <= col.TypeInt:
 		shift := 64 - 8*len(raw) // extends the sign
 		v.Int = int64(littleEndian(raw)) << shift >> shift
 	default:

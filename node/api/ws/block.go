@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file encodes rows as TDengine's raw block, which is little-endian and ordered by column:
@@ -27,18 +27,18 @@ const (
 )
 
 // wireType returns the type under which a column is sent. Drivers cannot decode the type NULL.
-func wireType(v *sql.Values) sql.Type { return cmp.Or(v.Type, sql.TypeVarchar) }
+func wireType(v *col.Values) col.Type { return cmp.Or(v.Type, col.TypeVarchar) }
 
 // blockEnd returns the end of the block that begins at row from, and an upper bound of its size.
-func blockEnd(columns []sql.Values, from, rows int) (to, size int) {
+func blockEnd(columns []col.Values, from, rows int) (to, size int) {
 	const cellBytes = 9 // the widest value and its NULL flag, or an offset and a length
 	size = blockHeaderBytes + columnHeaderBytes*len(columns)
 	for to = from; to < rows && (to == from || size < targetBlockBytes); to++ {
 		size += cellBytes * len(columns)
 		for i := range columns {
-			if v := &columns[i]; v.Type == sql.TypeNChar {
+			if v := &columns[i]; v.Type == col.TypeNChar {
 				size += ncharBytes * len(v.Bytes(to))
-			} else if v.Type.Storage() == sql.StoreBytes {
+			} else if v.Type.Storage() == col.StoreBytes {
 				size += len(v.Bytes(to))
 			}
 		}
@@ -47,7 +47,7 @@ func blockEnd(columns []sql.Values, from, rows int) (to, size int) {
 }
 
 // encodeBlock encodes rows [from, to) into a buffer with the given capacity.
-func encodeBlock(columns []sql.Values, from, to, capacity int) (b []byte, err error) {
+func encodeBlock(columns []col.Values, from, to, capacity int) (b []byte, err error) {
 	b = make([]byte, 0, capacity)
 	for _, n := range []uint32{1, 0, uint32(to - from), uint32(len(columns)), 1 << 31, 0, 0} {
 		b = le.AppendUint32(b, n)
@@ -79,7 +79,7 @@ func describeBlock(b []byte) (rows uint32, lengths []int) {
 	return le.Uint32(b[8:]), lengths
 }
 
-func appendFixed(b []byte, v *sql.Values, from, to int) []byte {
+func appendFixed(b []byte, v *col.Values, from, to int) []byte {
 	bitmap, width := len(b), v.Type.Width()
 	b = append(b, make([]byte, (to-from+7)/8)...)
 	for i := range to - from {
@@ -87,9 +87,9 @@ func appendFixed(b []byte, v *sql.Values, from, to int) []byte {
 		switch row := from + i; {
 		case v.Nulls.Get(row):
 			b[bitmap+i/8] |= 0x80 >> (i % 8)
-		case v.Type == sql.TypeFloat:
+		case v.Type == col.TypeFloat:
 			bits = uint64(math.Float32bits(float32(v.Floats[row])))
-		case v.Type == sql.TypeDouble:
+		case v.Type == col.TypeDouble:
 			bits = math.Float64bits(v.Floats[row])
 		default:
 			bits = uint64(v.Ints[row])
@@ -99,20 +99,20 @@ func appendFixed(b []byte, v *sql.Values, from, to int) []byte {
 	return b
 }
 
-func appendVariable(b []byte, v *sql.Values, from, to int) (_ []byte, dataBytes int, err error) {
+func appendVariable(b []byte, v *col.Values, from, to int) (_ []byte, dataBytes int, err error) {
 	offsets := len(b)
 	b = append(b, make([]byte, 4*(to-from))...)
 	data := len(b)
 	for row := from; row < to; row++ {
 		offset, start := b[offsets+4*(row-from):], len(b)
-		if v.Type == sql.TypeNull || v.Nulls.Get(row) {
+		if v.Type == col.TypeNull || v.Nulls.Get(row) {
 			le.PutUint32(offset, math.MaxUint32)
 			continue
 		}
 
 		le.PutUint32(offset, uint32(start-data))
 		b = append(b, 0, 0)
-		if v.Type == sql.TypeNChar {
+		if v.Type == col.TypeNChar {
 			for _, r := range string(v.Bytes(row)) {
 				b = le.AppendUint32(b, uint32(r))
 			}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -44,7 +45,7 @@ type Backend struct {
 	// Run is like query.Engine.Run.
 	Run func(context.Context, access.Session, []byte) (*query.Result, error)
 	// Schema is like query.Engine.TableSchema.
-	Schema func(context.Context, access.Session, sql.TableName) (route.Schema, sql.Precision, error)
+	Schema func(context.Context, access.Session, sql.TableName) (route.Schema, col.Precision, error)
 	// DatabaseName is like query.Engine.DatabaseName.
 	DatabaseName func(name string) string
 	// WriteLines is like influx.WriteLines.

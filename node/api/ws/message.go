@@ -13,6 +13,8 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -78,7 +80,7 @@ func decodeRequest(m message) (*request, error) {
 			return req, errMalformed
 		}
 		err := json.Unmarshal(m.data, req)
-		req.Action = sql.Truncate(req.Action, maxActionBytes)
+		req.Action = printable.Truncate(req.Action, maxActionBytes)
 		if err != nil {
 			return req, errMalformed
 		}
@@ -131,7 +133,7 @@ type response struct {
 	IsUpdate     bool          `json:"is_update"`
 	AffectedRows int64         `json:"affected_rows"`
 	TotalRows    int64         `json:"total_rows"`
-	Precision    sql.Precision `json:"precision"`
+	Precision    col.Precision `json:"precision"`
 	FieldsCount  int           `json:"fields_count"`
 	Names        []string      `json:"fields_names,omitempty"`
 	Types        []int         `json:"fields_types,omitempty"`
@@ -152,7 +154,7 @@ type response struct {
 	NumFields    int      `json:"num_fields"`
 	NumParams    int      `json:"num_params"`
 	Index        int      `json:"index"`
-	DataType     sql.Type `json:"data_type"`
+	DataType     col.Type `json:"data_type"`
 	Length       int      `json:"length"`
 	Database     string   `json:"db"`
 	Info         string   `json:"info,omitempty"`
@@ -164,8 +166,8 @@ type response struct {
 // field describes a placeholder of an INSERT.
 type field struct {
 	Name      string        `json:"name"`
-	Type      sql.Type      `json:"field_type"`
-	Precision sql.Precision `json:"precision"`
+	Type      col.Type      `json:"field_type"`
+	Precision col.Precision `json:"precision"`
 	Scale     int           `json:"scale"`
 	Bytes     int           `json:"bytes"`
 	Kind      sql.ParamKind `json:"bind_type"`

@@ -8,7 +8,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -16,13 +16,13 @@ import (
 // Each decoder returns between one and maxColumns columns, which all have the given number of rows.
 
 const (
-	valueBytes      = 40 // the size of a sql.Value
+	valueBytes      = 40 // the size of a col.Value
 	jsonValueFactor = 64 // decoding allocates up to this much for each byte of a JSON array
 )
 
 // A valueReader returns the values of a column, one for each call. It must not be read past the last row.
 type valueReader interface {
-	next() (sql.Value, error)
+	next() (col.Value, error)
 }
 
 func decodeBlock(data []byte, maxColumns int) (columns []valueReader, rows int, err error) {
@@ -36,7 +36,7 @@ func decodeBlock(data []byte, maxColumns int) (columns []valueReader, rows int, 
 
 	types, lengths := unpack.From(r.Bytes(5*count)), unpack.From(r.Bytes(4*count))
 	for range count {
-		c := &blockColumn{typ: sql.Type(types.Byte())}
+		c := &blockColumn{typ: col.Type(types.Byte())}
 		types.Uint32() // the declared length
 		dataBytes := uint64(lengths.Uint32())
 		if err := checkBoundType(c.typ); err != nil {
@@ -58,19 +58,19 @@ func decodeBlock(data []byte, maxColumns int) (columns []valueReader, rows int, 
 
 // blockColumn is a column of a raw block.
 type blockColumn struct {
-	typ         sql.Type
+	typ         col.Type
 	index, data []byte
 	row         int // the next one
 }
 
-func (c *blockColumn) next() (sql.Value, error) {
+func (c *blockColumn) next() (col.Value, error) {
 	row, width := c.row, c.typ.Width()
 	c.row++
 	if width == 0 {
 		return c.variable(row)
 	}
 	if c.index[row/8]&(0x80>>(row%8)) != 0 {
-		return sql.Value{}, nil
+		return col.Value{}, nil
 	}
 	return valueOf(c.typ, c.data[row*width:][:width]), nil
 }
@@ -78,11 +78,11 @@ func (c *blockColumn) next() (sql.Value, error) {
 // variable returns a value without a fixed width. It ends where the next one begins, at the latest.
 // A short message therefore cannot repeat a long value. Java also overstates the length of an NCHAR
 // that has characters above U+FFFF.
-func (c *blockColumn) variable(row int) (sql.Value, error) {
+func (c *blockColumn) variable(row int) (col.Value, error) {
 	const null = math.MaxUint32
 	from, to := uint64(le.Uint32(c.index[4*row:])), uint64(len(c.data))
 	if from == null {
-		return sql.Value{}, nil
+		return col.Value{}, nil
 	}
 	for later := c.index[4*row+4:]; len(later) > 0; later = later[4:] {
 		if offset := le.Uint32(later); offset != null {
@@ -91,22 +91,22 @@ func (c *blockColumn) variable(row int) (sql.Value, error) {
 		}
 	}
 	if from+2 > to {
-		return sql.Value{}, errBindFormat
+		return col.Value{}, errBindFormat
 	}
 	length, raw := int(le.Uint16(c.data[from:])), c.data[from+2:to]
-	if c.typ == sql.TypeNChar {
+	if c.typ == col.TypeNChar {
 		return decodeNChar(raw[:min(length, len(raw))])
 	}
 	if length > len(raw) {
-		return sql.Value{}, errBindFormat
+		return col.Value{}, errBindFormat
 	}
 	return valueOf(c.typ, raw[:length]), nil
 }
 
 // decodeNChar converts UTF-32. It also accepts surrogate pairs, which the Node driver sends.
-func decodeNChar(raw []byte) (sql.Value, error) {
+func decodeNChar(raw []byte) (col.Value, error) {
 	if len(raw)%ncharBytes != 0 {
-		return sql.Value{}, errBindFormat
+		return col.Value{}, errBindFormat
 	}
 	text := make([]byte, 0, len(raw))
 	for ; len(raw) > 0; raw = raw[ncharBytes:] {
@@ -115,15 +115,15 @@ func decodeNChar(raw []byte) (sql.Value, error) {
 			raw = raw[ncharBytes:]
 			r = utf16.DecodeRune(r, rune(le.Uint32(raw)))
 			if r == utf8.RuneError {
-				return sql.Value{}, errBindFormat
+				return col.Value{}, errBindFormat
 			}
 		}
 		if !utf8.ValidRune(r) {
-			return sql.Value{}, errBindFormat
+			return col.Value{}, errBindFormat
 		}
 		text = utf8.AppendRune(text, r)
 	}
-	return valueOf(sql.TypeNChar, text), nil
+	return valueOf(col.TypeNChar, text), nil
 }
 
 // jsonColumn is the unread part of a column that was sent as a JSON array.
@@ -162,33 +162,33 @@ func decodeJSONTags(data []byte, maxColumns int) (columns []valueReader, rows in
 	return columns, 1, nil
 }
 
-func (c *jsonColumn) next() (sql.Value, error) {
+func (c *jsonColumn) next() (col.Value, error) {
 	raw := bytes.TrimSpace((*c)[0])
 	*c = (*c)[1:]
 	switch text := string(raw); raw[0] {
 	case 'n':
-		return sql.Value{}, nil
+		return col.Value{}, nil
 	case 't', 'f':
-		return sql.Bool(raw[0] == 't'), nil
+		return col.Bool(raw[0] == 't'), nil
 	case '"':
 		err := json.Unmarshal(raw, &text)
-		return sql.Value{Type: sql.TypeVarchar, Text: text}, err
+		return col.Value{Type: col.TypeVarchar, Text: text}, err
 	case '{':
-		return sql.Value{Type: sql.TypeVarchar, Text: text}, nil
+		return col.Value{Type: col.TypeVarchar, Text: text}, nil
 	default:
 		return parseNumber(text)
 	}
 }
 
-func parseNumber(text string) (sql.Value, error) {
+func parseNumber(text string) (col.Value, error) {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return sql.Value{Type: sql.TypeBigInt, Int: n}, nil
+		return col.Value{Type: col.TypeBigInt, Int: n}, nil
 	}
 	if n, err := strconv.ParseUint(text, 10, 64); err == nil {
-		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}, nil
+		return col.Value{Type: col.TypeUBigInt, Int: int64(n)}, nil
 	}
 	if x, err := strconv.ParseFloat(text, 64); err == nil {
-		return sql.Value{Type: sql.TypeDouble, Float: x}, nil
+		return col.Value{Type: col.TypeDouble, Float: x}, nil
 	}
-	return sql.Value{}, errBindFormat
+	return col.Value{}, errBindFormat
 }

@@ -3,6 +3,7 @@ package ws
 import (
 	"context"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -21,7 +22,7 @@ var errNoTable = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: se
 // boundTable is the table that the next bind refers to.
 type boundTable struct {
 	name   string
-	tags   []sql.Value // never modified, because earlier binds share it
+	tags   []col.Value // never modified, because earlier binds share it
 	charge api.Charge
 }
 
@@ -93,7 +94,7 @@ func (s *statement) setTags(req *request, scratch *api.Charge) error {
 		return errBindCount
 	}
 
-	tags := make([]sql.Value, count)
+	tags := make([]col.Value, count)
 	for i := range tags {
 		if tags[i], err = columns[i].next(); err != nil {
 			return err
@@ -120,20 +121,20 @@ func (s *statement) bindColumns(req *request) error {
 }
 
 // emitColumns calls emit for each row of columns. Placeholders without a column get name and tags.
-func emitColumns(p *sql.Prepared, name string, tags []sql.Value, columns []valueReader, rows int, emit rowFunc) (err error) {
+func emitColumns(p *sql.Prepared, name string, tags []col.Value, columns []valueReader, rows int, emit rowFunc) (err error) {
 	complete := len(columns) == len(p.Params)
 	if !complete && len(columns) != p.Count(sql.ParamColumn) {
 		return errBindCount
 	}
 
-	values := make([]sql.Value, len(p.Params))
-	targets := make([]*sql.Value, 0, len(columns))
+	values := make([]col.Value, len(p.Params))
+	targets := make([]*col.Value, 0, len(columns))
 	for i, param := range p.Params {
 		switch {
 		case complete || param.Kind == sql.ParamColumn:
 			targets = append(targets, &values[i])
 		case param.Kind == sql.ParamTable && name != "":
-			values[i] = sql.Value{Type: sql.TypeVarchar, Text: name}
+			values[i] = col.Value{Type: col.TypeVarchar, Text: name}
 		case param.Kind == sql.ParamTag && len(tags) > 0:
 			values[i], tags = tags[0], tags[1:]
 		default:

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -142,7 +143,7 @@ func (c *conn) prepare(ctx context.Context, s *statement, text string, out *resp
 func (c *conn) schemaFunc(ctx context.Context, s *statement) sql.SchemaFunc {
 	session := c.session
 	session.Database = cmp.Or(s.database, session.Database)
-	return func(name sql.TableName) (columns, tags []sql.Column, p sql.Precision, err error) {
+	return func(name sql.TableName) (columns, tags []col.Column, p col.Precision, err error) {
 		schema, p, err := c.backend.Schema(ctx, session, name)
 		return schema.Columns, schema.Tags, p, err
 	}
@@ -245,8 +246,8 @@ func withNote(err error, format string, args ...any) error {
 func (c *conn) useResult(ctx context.Context, s *statement, out *response) (err error) {
 	switch {
 	case s.counted:
-		count := sql.Values{Column: sql.Column{Name: "affected_rows", Type: sql.TypeBigInt}, Ints: []int64{s.affected}}
-		err = c.openResult(ctx, &query.Result{Columns: []sql.Values{count}, Rows: 1}, out)
+		count := col.Values{Column: col.Column{Name: "affected_rows", Type: col.TypeBigInt}, Ints: []int64{s.affected}}
+		err = c.openResult(ctx, &query.Result{Columns: []col.Values{count}, Rows: 1}, out)
 		s.result, s.counted = out.ID, false // s frees it, because an application that expects no result does not
 	case c.results[s.result] == nil:
 		return errNoResult
@@ -284,7 +285,7 @@ func (b *batch) runAll() (err error) {
 }
 
 // addRow is a rowFunc.
-func (b *batch) addRow(values []sql.Value, first bool) (err error) {
+func (b *batch) addRow(values []col.Value, first bool) (err error) {
 	if err := b.checkTimestamps(values); err != nil {
 		return err
 	}
@@ -313,12 +314,12 @@ func (b *batch) addRow(values []sql.Value, first bool) (err error) {
 // rows of other years. Outside an INSERT, the magnitude gives the unit. A driver that knows the precision
 // sends a time before 1979 as a number that suggests a coarser unit. Every driver sends a time after
 // the year 9999 as a number that suggests a finer unit. A recent time in seconds looks like milliseconds in 1970.
-func (b *batch) checkTimestamps(values []sql.Value) error {
+func (b *batch) checkTimestamps(values []col.Value) error {
 	if b.prepared.Insert || !b.prepared.Update {
 		return nil
 	}
 	for _, v := range values {
-		if v.Type != sql.TypeTimestamp || v.Int == 0 {
+		if v.Type != col.TypeTimestamp || v.Int == 0 {
 			continue
 		}
 		unit := sql.BoundPrecision(v.Int)

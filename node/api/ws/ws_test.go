@@ -14,6 +14,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -198,7 +199,7 @@ func FuzzDecodeBinding(tf *testing.F) {
 			return
 		}
 		rows := 0
-		decodeBinding(data, p, func(values []sql.Value, _ bool) error {
+		decodeBinding(data, p, func(values []col.Value, _ bool) error {
 			if rows++; rows > len(data) {
 				t.Fatal("more rows than bytes")
 			}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -107,7 +107,7 @@ func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err
 		if t.Stable != nil && t.Schema().HasManyColumns() {
 			columns = columns[:1] // the super table has the others
 		}
-		if err := x.writeTable(ctx, &scan.ExportBatch{Table: t, Rows: sql.NewRows(columns, 0)}); err != nil {
+		if err := x.writeTable(ctx, &scan.ExportBatch{Table: t, Rows: col.NewRows(columns, 0)}); err != nil {
 			return err
 		}
 	}

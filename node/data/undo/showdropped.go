@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -17,13 +18,13 @@ import (
 // (trash.go). It keeps no state. Dropped databases come from this host's copy of the metadata, and
 // dropped tables from the leader of each vgroup (droppedPart).
 
-var droppedColumns = []sql.Column{
-	varchar("name", catalog.MaxNameBytes), varchar("type", 12), column("id", sql.TypeBigInt),
-	column("drop_time", sql.TypeTimestamp), column("kept_until", sql.TypeTimestamp),
+var droppedColumns = []col.Column{
+	varchar("name", catalog.MaxNameBytes), varchar("type", 12), column("id", col.TypeBigInt),
+	column("drop_time", col.TypeTimestamp), column("kept_until", col.TypeTimestamp),
 }
 
-func droppedRow(name, kind string, g meta.Grace) []sql.Value {
-	return []sql.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
+func droppedRow(name, kind string, g meta.Grace) []col.Value {
+	return []col.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
 }
 
 func (svc *Service) showDroppedDatabases(context.Context, query.Call, *sql.Show) (*query.Result, error) {
@@ -88,16 +89,16 @@ func droppedPart(ctx context.Context, v *vnode.Vnode, _ *route.Request, _ *sql.S
 }
 
 // text returns a VARCHAR value.
-func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+func text(s string) col.Value { return col.Value{Type: col.TypeVarchar, Text: s} }
 
-func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+func integer(n int64) col.Value { return col.Value{Type: col.TypeBigInt, Int: n} }
 
-func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
+func timestampValue(ts int64) col.Value { return col.Value{Type: col.TypeTimestamp, Int: ts} }
 
-func varchar(name string, length int) sql.Column {
-	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+func varchar(name string, length int) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: length}
 }
 
-func column(name string, t sql.Type) sql.Column {
-	return sql.Column{Name: name, Type: t, Length: t.Width()}
+func column(name string, t col.Type) col.Column {
+	return col.Column{Name: name, Type: t, Length: t.Width()}
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/pipe"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/replication"
@@ -89,8 +89,8 @@ func TestHubRefusesMalformedBatch(t *testing.T) {
 		programs.Query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 		programs.Query(t, c, "CREATE USER ship7 PASS '"+shipPassword+"'")
 		programs.Query(t, c, "GRANT UPLOAD ON d.* TO ship7")
-		schema := catalog.NewSchema([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeInt}}, nil, 0, 1)
-		schema.Columns[0].Type = sql.TypeGeometry + 1
+		schema := catalog.NewSchema([]col.Column{{Name: "ts", Type: col.TypeTimestamp}, {Name: "v", Type: col.TypeInt}}, nil, 0, 1)
+		schema.Columns[0].Type = col.TypeGeometry + 1
 		var batch op.PipeBatchWriter
 		batch.AddSchema(&op.SchemaDef{Schema: schema})
 		payload := batch.Encode(nil)

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -46,14 +46,14 @@ type AggregateCall struct {
 }
 
 // WindowColumns follow the keys in the output of Aggregate. They are zero without windows.
-var WindowColumns = []sql.Column{
-	{Name: "_wstart", Type: sql.TypeTimestamp, Length: 8},
-	{Name: "_wend", Type: sql.TypeTimestamp, Length: 8},
-	{Name: "_wduration", Type: sql.TypeBigInt, Length: 8},
+var WindowColumns = []col.Column{
+	{Name: "_wstart", Type: col.TypeTimestamp, Length: 8},
+	{Name: "_wend", Type: col.TypeTimestamp, Length: 8},
+	{Name: "_wduration", Type: col.TypeBigInt, Length: 8},
 }
 
 // appendWindow appends a row to the WindowColumns at the start of columns.
-func appendWindow(columns []sql.Values, start, end int64) {
+func appendWindow(columns []col.Values, start, end int64) {
 	for i, v := range [...]int64{start, end, end - start} {
 		columns[i].AppendInt(v)
 	}
@@ -168,10 +168,10 @@ type groupTable struct {
 	keyRuns runFinder
 	key     []byte
 	rows    []int32
-	inputs  []sql.Values
+	inputs  []col.Values
 }
 
-func newGroupTable(a *Aggregation, keys []sql.Column, m, scratch *alloc.Allocator) *groupTable {
+func newGroupTable(a *Aggregation, keys []col.Column, m, scratch *alloc.Allocator) *groupTable {
 	t := &groupTable{
 		Aggregation: a, memory: m, scratch: scratch, keyRuns: runFinder{memory: scratch},
 		partitions: newKeyTable(m, scratch, keys), byID: map[groupID]int32{},

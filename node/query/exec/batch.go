@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -15,7 +15,7 @@ import (
 const batchBytes = 1 << 20
 
 // RowWidth returns the most bytes that a row of these columns takes.
-func RowWidth(columns []sql.Column) (width int) {
+func RowWidth(columns []col.Column) (width int) {
 	for _, c := range columns {
 		width += expr.Width(c)
 	}
@@ -26,8 +26,8 @@ func RowWidth(columns []sql.Column) (width int) {
 func batchRows(width int) int { return min(max(1, batchBytes/max(1, width)), scan.BatchRows) }
 
 // NewBatch returns a batch without rows, which allocates from m.
-func NewBatch(m *alloc.Allocator, columns []sql.Column) *Batch {
-	b := &Batch{Columns: alloc.Make[sql.Values](m, len(columns))}
+func NewBatch(m *alloc.Allocator, columns []col.Column) *Batch {
+	b := &Batch{Columns: alloc.Make[col.Values](m, len(columns))}
 	for i, c := range columns {
 		b.Columns[i].Column = c
 		b.Columns[i].Memory = m
@@ -62,7 +62,7 @@ func appendRows(dst, src *Batch, rows []int32) {
 // keepRows reduces b to the given rows. It copies one column at a time, to limit its memory.
 func keepRows(b *Batch, rows []int32) {
 	for i := range b.Columns {
-		kept := sql.Values{Column: b.Columns[i].Column, Memory: b.Columns[i].Memory}
+		kept := col.Values{Column: b.Columns[i].Column, Memory: b.Columns[i].Memory}
 		expr.Gather(&kept, &b.Columns[i], rows)
 		kept.Memory.Free(b.Columns[i].Size())
 		b.Columns[i] = kept
@@ -116,7 +116,7 @@ type builder struct {
 	emit    Emit
 }
 
-func newBuilder(m *alloc.Allocator, columns []sql.Column, emit Emit) *builder {
+func newBuilder(m *alloc.Allocator, columns []col.Column, emit Emit) *builder {
 	return &builder{Batch: NewBatch(m, columns), maxRows: batchRows(RowWidth(columns)), emit: emit}
 }
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -29,7 +29,7 @@ type carriedCall struct {
 	inputs []int         // the columns of the input that are held
 	last   []expr.Sample // the last value of each in the current table
 	filled *Batch        // their held values in the rows of the current batch
-	since  sql.Values
+	since  col.Values
 	rows   []int32
 	args   Batch // the input of X; it shares memory with the input and with filled
 }
@@ -48,7 +48,7 @@ func (h *holder) carry(in *Node) *Node {
 		}
 		calls = append(calls, &carriedCall{
 			HeldCall: c, memory: h.scratch, inputs: call.Inputs, last: alloc.Make[expr.Sample](h.scratch, len(c.Columns)),
-			filled: NewBatch(h.scratch, c.Columns), since: sql.Values{Column: timeColumn, Memory: h.scratch},
+			filled: NewBatch(h.scratch, c.Columns), since: col.Values{Column: timeColumn, Memory: h.scratch},
 		})
 		call.Inputs = Indexes(len(columns), 2)
 		columns = append(columns, c.X.Column, timeColumn)
@@ -114,7 +114,7 @@ func (c *carriedCall) fill(b *Batch, times []int64, from, to int) {
 }
 
 // fillColumn appends the held values of src to dst, and lowers c.since to their times. It advances last.
-func (c *carriedCall) fillColumn(dst, src *sql.Values, last *expr.Sample, times []int64, from, to int) {
+func (c *carriedCall) fillColumn(dst, src *col.Values, last *expr.Sample, times []int64, from, to int) {
 	since := c.since.Ints
 	row := from
 	for ; row < to && src.Nulls.Get(row); row++ {
@@ -142,7 +142,7 @@ func (c *carriedCall) fillColumn(dst, src *sql.Values, last *expr.Sample, times 
 }
 
 // evaluate returns x for the rows of b, which fill has seen.
-func (c *carriedCall) evaluate(b *Batch, keys []int, time int) *sql.Values {
+func (c *carriedCall) evaluate(b *Batch, keys []int, time int) *col.Values {
 	columns := c.args.Columns[:0]
 	for _, key := range keys {
 		columns = append(columns, b.Columns[key])

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -27,17 +28,17 @@ func tooManyFilledRows(what string) error {
 // Filling says how missing values are replaced.
 type Filling struct {
 	Mode   sql.Fill
-	Values []sql.Value // one for each filled column; NULL unless Mode is VALUE
+	Values []col.Value // one for each filled column; NULL unless Mode is VALUE
 }
 
 // point is a value at a time.
 type point struct {
 	time  int64
-	value sql.Value
+	value col.Value
 }
 
 // at returns the value of a column at time ts, between two points. A missing point has a NULL value.
-func (f *Filling) at(column int, ts int64, before, after point) sql.Value {
+func (f *Filling) at(column int, ts int64, before, after point) col.Value {
 	switch f.Mode {
 	case sql.FillPrev:
 		return before.value
@@ -51,22 +52,22 @@ func (f *Filling) at(column int, ts int64, before, after point) sql.Value {
 
 // interpolate returns the value at ts on the line through a and b, or NULL unless both are numbers.
 // An integer result is truncated toward zero.
-func interpolate(ts int64, a, b point) sql.Value {
+func interpolate(ts int64, a, b point) col.Value {
 	x, okX := expr.Number(a.value)
 	y, okY := expr.Number(b.value)
-	if !okX || !okY || a.value.Type == sql.TypeBool {
-		return sql.Value{}
+	if !okX || !okY || a.value.Type == col.TypeBool {
+		return col.Value{}
 	}
 	v := a.value
 	switch f := x + (y-x)*float64(ts-a.time)/float64(b.time-a.time); {
 	case f == x: // also keeps an integer that a float64 cannot represent
 	case f == y:
 		v = b.value
-	case v.Type == sql.TypeFloat:
+	case v.Type == col.TypeFloat:
 		v.Float = float64(float32(f))
-	case v.Type == sql.TypeDouble:
+	case v.Type == col.TypeDouble:
 		v.Float = f
-	case v.Type == sql.TypeUBigInt:
+	case v.Type == col.TypeUBigInt:
 		v.Int = int64(uint64(f))
 	default:
 		v.Int = int64(f)
@@ -216,9 +217,9 @@ func (p *Interpolation) lastUntil(ts int64) uint64 {
 }
 
 // InterpColumns follow the keys in the output of Interp.
-var InterpColumns = []sql.Column{
-	{Name: "_irowts", Type: sql.TypeTimestamp, Length: 8},
-	{Name: "_isfilled", Type: sql.TypeBool, Length: 1},
+var InterpColumns = []col.Column{
+	{Name: "_irowts", Type: col.TypeTimestamp, Length: 8},
+	{Name: "_isfilled", Type: col.TypeBool, Length: 1},
 }
 
 // Interp returns the values of each partition at regular instants. It omits an instant if a row that
@@ -270,9 +271,9 @@ type rowRef struct {
 func (r rowRef) exists() bool { return r.Batch != nil }
 
 // value returns a column of the row, or NULL if there is no row.
-func (r rowRef) value(column int) sql.Value {
+func (r rowRef) value(column int) col.Value {
 	if !r.exists() {
-		return sql.Value{}
+		return col.Value{}
 	}
 	return r.Columns[column].Value(r.row)
 }
@@ -372,7 +373,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 		Append(&Batch{Columns: columns[:len(p.Keys)]}, p.key, 0, 1)
 		columns = columns[len(p.Keys):]
 		columns[0].AppendInt(ts)
-		columns[1].AppendValue(sql.Bool(!exact))
+		columns[1].AppendValue(col.Bool(!exact))
 		for i, c := range p.Inputs {
 			v := nearest.value(c)
 			if !exact && p.Mode != sql.FillNear {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
@@ -59,7 +60,7 @@ func Gather(leaf *Leaf, sources []Fetch) *Node {
 
 // gather is the state of a running Gather.
 type gather struct {
-	columns   []sql.Column
+	columns   []col.Column
 	memory    *alloc.Allocator
 	pageBytes int
 	slots     chan struct{} // has an element for each request in progress
@@ -110,7 +111,7 @@ func (g *gather) request(ctx context.Context, fetch Fetch, after *route.Position
 		return fetched{memory: m, err: err}
 	}
 	// Operators size their batches by the declared lengths, so these must not have grown.
-	fits := func(v sql.Values, c sql.Column) bool {
+	fits := func(v col.Values, c col.Column) bool {
 		return v.Type == c.Type && v.DisplayLength() <= c.DisplayLength()
 	}
 	if !slices.EqualFunc(p.Columns, g.columns, fits) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -29,7 +29,7 @@ type HeldCall struct {
 	// Slot is the first of the call's slots. If X is set, there is one for each of Columns. Otherwise the slot has the
 	// argument of the call before Holding.Span, and for INCREASE a second slot has the argument after it.
 	Slot    int
-	Columns []sql.Column
+	Columns []col.Column
 	// X computes the argument from the keys, the row time and Columns.
 	X *expr.Expr
 }
@@ -53,7 +53,7 @@ type holder struct {
 	arguments  []*Batch      // for each call with X, a buffer for one row of its input
 }
 
-func newHolder(t *groupTable, keys []sql.Column) *holder {
+func newHolder(t *groupTable, keys []col.Column) *holder {
 	h := &holder{
 		groupTable: t, keyColumns: Indexes(0, len(keys)), tables: newKeyTable(t.memory, t.scratch, keys),
 		noSamples: alloc.Make[expr.Sample](t.scratch, t.Holding.Slots), arguments: alloc.Make[*Batch](t.scratch, len(t.Holding.Calls)),
@@ -61,13 +61,13 @@ func newHolder(t *groupTable, keys []sql.Column) *holder {
 	for i, c := range t.Holding.Calls {
 		h.holders = alloc.Append(t.scratch, h.holders, t.accumulators[c.Index].(expr.Holder))
 		if c.X != nil {
-			h.arguments[i] = NewBatch(t.scratch, slices.Concat(keys, []sql.Column{timeColumn}, c.Columns))
+			h.arguments[i] = NewBatch(t.scratch, slices.Concat(keys, []col.Column{timeColumn}, c.Columns))
 		}
 	}
 	return h
 }
 
-var timeColumn = sql.Column{Type: sql.TypeTimestamp, Length: 8}
+var timeColumn = col.Column{Type: col.TypeTimestamp, Length: 8}
 
 // tableOf returns the number of the table whose keys are in the given columns of a row.
 func (h *holder) tableOf(b *Batch, keys []int, row int) int {

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -21,7 +21,7 @@ import (
 // of equal keys, and a keyTable then looks up only the first row of each. Both work on one column at a time.
 
 // equalValues reports whether row i of x and row j of y, which have the same type, are equal as keys.
-func equalValues(x *sql.Values, i int, y *sql.Values, j int) bool {
+func equalValues(x *col.Values, i int, y *col.Values, j int) bool {
 	switch xNull, yNull := x.Nulls.Get(i), y.Nulls.Get(j); {
 	case xNull || yNull:
 		return xNull == yNull
@@ -60,7 +60,7 @@ func (f *runFinder) find(b *Batch, columns []int) []int32 {
 }
 
 // markChanges marks the rows of v that differ from the row before.
-func markChanges(marks []uint8, v *sql.Values) {
+func markChanges(marks []uint8, v *col.Values) {
 	switch {
 	case v.HasCodes():
 		for i := 1; i < len(marks); i++ {
@@ -68,11 +68,11 @@ func markChanges(marks []uint8, v *sql.Values) {
 				marks[i] = 1
 			}
 		}
-	case len(v.Nulls) > 0, v.Type == sql.TypeJSON:
+	case len(v.Nulls) > 0, v.Type == col.TypeJSON:
 		markEachChange(marks, v, 1, len(marks))
-	case v.Type.Storage() == sql.StoreInts:
+	case v.Type.Storage() == col.StoreInts:
 		markNumberChanges(marks, v.Ints)
-	case v.Type.Storage() == sql.StoreFloats:
+	case v.Type.Storage() == col.StoreFloats:
 		markNumberChanges(marks, v.Floats)
 	default:
 		const step = 64 // a tag or table name repeats for far longer
@@ -84,7 +84,7 @@ func markChanges(marks []uint8, v *sql.Values) {
 	}
 }
 
-func markEachChange(marks []uint8, v *sql.Values, from, to int) {
+func markEachChange(marks []uint8, v *col.Values, from, to int) {
 	for i := from; i < to; i++ {
 		if !equalValues(v, i, v, i-1) {
 			marks[i] = 1
@@ -109,7 +109,7 @@ func markNumberChanges[T int64 | float64](marks []uint8, values []T) {
 
 // repeatsText reports whether the texts [from, to) of v all equal the one before them. If their lengths
 // are equal, one comparison of the data with itself, shifted by that length, decides it.
-func repeatsText(v *sql.Values, from, to int) bool {
+func repeatsText(v *col.Values, from, to int) bool {
 	start := v.Ends[from-1]
 	length, end := uint32(len(v.Bytes(from-1))), start
 	for _, next := range v.Ends[from:to] {
@@ -182,7 +182,7 @@ type keySlot struct {
 	next int32 // one more than the number of the key; zero if the slot is free
 }
 
-func newKeyTable(m, scratch *alloc.Allocator, columns []sql.Column) *keyTable {
+func newKeyTable(m, scratch *alloc.Allocator, columns []col.Column) *keyTable {
 	return &keyTable{memory: m, scratch: scratch, keys: NewBatch(m, columns)}
 }
 
@@ -222,7 +222,7 @@ func (t *keyTable) add(b *Batch, columns []int, rows []int32) []int32 {
 	return numbers
 }
 
-func isPlainInts(v *sql.Values) bool { return len(v.Ints) > 0 && len(v.Nulls) == 0 }
+func isPlainInts(v *col.Values) bool { return len(v.Ints) > 0 && len(v.Nulls) == 0 }
 
 // addInts is the loop of add for the most common key, one integer that is not NULL.
 func (t *keyTable) addInts(values []int64, rows, numbers []int32) {
@@ -319,7 +319,7 @@ func (t *keyTable) hash(b *Batch, columns []int, rows []int32) (numbers []int32)
 }
 
 // wordOf returns a word that is the same for equal values.
-func (t *keyTable) wordOf(v *sql.Values, row int) uint64 {
+func (t *keyTable) wordOf(v *col.Values, row int) uint64 {
 	switch {
 	case v.Nulls.Get(row):
 		return math.MaxUint64 - numberSeed
@@ -327,7 +327,7 @@ func (t *keyTable) wordOf(v *sql.Values, row int) uint64 {
 		return uint64(v.Ints[row])
 	case len(v.Floats) > 0:
 		return uint64(expr.FloatKey(v.Floats[row]))
-	case v.Type == sql.TypeJSON:
+	case v.Type == col.TypeJSON:
 		t.encoded = expr.AppendKey(t.scratch, t.encoded[:0], v, row)
 		return maphash.Bytes(textSeed, t.encoded)
 	}

@@ -8,24 +8,24 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
 // keyValues has the values of each column of randomKeys.
-var keyValues = func() (columns [][]sql.Value) {
-	add := func(t sql.Type, values ...sql.Value) {
+var keyValues = func() (columns [][]col.Value) {
+	add := func(t col.Type, values ...col.Value) {
 		for i := range values {
 			values[i].Type = t
 		}
 		columns = append(columns, values)
 	}
-	ints := []sql.Value{{}, {Int: 1}, {Int: -1}, {Int: 256}, {Int: math.MinInt64}, {Int: math.MaxInt64}}
-	add(sql.TypeBigInt, ints...)
-	add(sql.TypeUBigInt, slices.Clone(ints)...)
-	add(sql.TypeDouble, []sql.Value{{}, {Float: math.Copysign(0, -1)}, {Float: math.NaN()}, {Float: -math.NaN()}, {Float: -1.5}, {Float: 1.5}, {Float: math.Inf(-1)}}...)
-	add(sql.TypeNChar, []sql.Value{{}, {Text: "a"}, {Text: "aa"}, {Text: "a\x00"}, {Text: "水位"}, {Text: "水"}, {Text: "位"}}...)
-	add(sql.TypeJSON, []sql.Value{{Text: "2"}, {Text: "2.0"}, {Text: `"2"`}, {Text: "true"}}...)
+	ints := []col.Value{{}, {Int: 1}, {Int: -1}, {Int: 256}, {Int: math.MinInt64}, {Int: math.MaxInt64}}
+	add(col.TypeBigInt, ints...)
+	add(col.TypeUBigInt, slices.Clone(ints)...)
+	add(col.TypeDouble, []col.Value{{}, {Float: math.Copysign(0, -1)}, {Float: math.NaN()}, {Float: -math.NaN()}, {Float: -1.5}, {Float: 1.5}, {Float: math.Inf(-1)}}...)
+	add(col.TypeNChar, []col.Value{{}, {Text: "a"}, {Text: "aa"}, {Text: "a\x00"}, {Text: "水位"}, {Text: "水"}, {Text: "位"}}...)
+	add(col.TypeJSON, []col.Value{{Text: "2"}, {Text: "2.0"}, {Text: `"2"`}, {Text: "true"}}...)
 	return columns
 }()
 
@@ -33,14 +33,14 @@ var keyValues = func() (columns [][]sql.Value) {
 func randomKeys(random *rand.Rand) *Batch {
 	b := &Batch{Rows: 1 + random.IntN(250)}
 	for _, values := range keyValues {
-		v := sql.Values{Column: sql.Column{Type: values[0].Type}}
+		v := col.Values{Column: col.Column{Type: values[0].Type}}
 		runLength, nulls, coded := []int{1, 3, 100}[random.IntN(3)], random.IntN(2), random.IntN(2) == 0
 		choice := 0
 		for row := range b.Rows {
 			if row == 0 || random.IntN(runLength) == 0 {
 				choice = random.IntN(len(values) + nulls)
 			}
-			v.AppendValue(append(slices.Clip(values), sql.Value{})[choice])
+			v.AppendValue(append(slices.Clip(values), col.Value{})[choice])
 			if coded && len(v.Ends) > 0 {
 				v.Codes = append(v.Codes, uint8(choice))
 			}
@@ -50,7 +50,7 @@ func randomKeys(random *rand.Rand) *Batch {
 	return b
 }
 
-func declarations(b *Batch) (columns []sql.Column) {
+func declarations(b *Batch) (columns []col.Column) {
 	for _, v := range b.Columns {
 		columns = append(columns, v.Column)
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -38,7 +38,7 @@ const (
 
 // Field is an input column of the expressions of a Leaf.
 type Field struct {
-	sql.Column
+	col.Column
 	Kind  FieldKind
 	Index int // in the tags of the schema, or in Leaf.Stored
 	// FilterOnly means that only Leaf.Filter reads the field.
@@ -47,7 +47,7 @@ type Field struct {
 
 // Leaf is a query of one table or super table within one vgroup.
 type Leaf struct {
-	Columns []sql.Column // of the pages
+	Columns []col.Column // of the pages
 
 	// These fields select tables. Names and TagMatches narrow the search, and TableFilter decides.
 	Names       []string // sorted; nil allows any name
@@ -123,7 +123,7 @@ type pageScan struct {
 	usedTags []int            // the tags that the leaf reads
 
 	omission     *catalog.Omission  // nil without a hint; see leaf_hint.go
-	listedValues map[sql.Value]bool // nil unless the hint asks for distinct values
+	listedValues map[col.Value]bool // nil unless the hint asks for distinct values
 
 	out      *Batch
 	next     *route.Position // where the page has ended, if rows may follow
@@ -153,7 +153,7 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 		out:  NewBatch(m, l.Columns), scratch: scratch,
 		width: RowWidth(fields) + evalWidth(l.Filter) + max(evalWidth(l.Outputs...), RowWidth(l.Columns)),
 		in:    *NewBatch(scratch, fields), copies: NewBatch(scratch, fields), selection: newSelection(scratch, fields),
-		outputs: Batch{Columns: alloc.Make[sql.Values](scratch, len(l.Outputs))},
+		outputs: Batch{Columns: alloc.Make[col.Values](scratch, len(l.Outputs))},
 	}
 	s.selection.omits = func(field int) bool { return l.Fields[field].FilterOnly }
 	if l.Reducer != nil { // it bounds its own output
@@ -181,8 +181,8 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 	return &route.Page{Columns: s.out.Columns, Rows: s.out.Rows, Next: s.next, RowsRead: s.rowsRead, Horizon: uint64(s.horizon)}, nil
 }
 
-func columnsOfFields(fields []Field) []sql.Column {
-	columns := make([]sql.Column, len(fields))
+func columnsOfFields(fields []Field) []col.Column {
+	columns := make([]col.Column, len(fields))
 	for i, f := range fields {
 		columns[i] = f.Column
 	}
@@ -304,7 +304,7 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			current = i
 			return r.begin(i)
 		},
-		Rows: func(rows *sql.Rows) (err error) {
+		Rows: func(rows *col.Rows) (err error) {
 			s.chargeDecoded(rows)
 			for from := 0; from < rows.Len() && err == nil; from += step {
 				to := min(from+step, rows.Len())
@@ -353,7 +353,7 @@ func (s *pageScan) summaryOfNulls(field int) *scan.ColumnSummary {
 
 // visit scans the Stored columns of tables. firstRows is as in scan.Query.
 func (s *pageScan) visit(ctx context.Context, tables []*catalog.Table, firstRows int, visitor scan.Visitor) error {
-	s.chargeDecoded(&sql.Rows{}) // the columns of the buffers exist before the first row
+	s.chargeDecoded(&col.Rows{}) // the columns of the buffers exist before the first row
 	visitor.Held = func(bytes int64) { s.chargeUpTo(&s.heldBytes, bytes) }
 	return s.src.Vnode.Visit(ctx, scan.Query{
 		Name: s.src.Name, SchemaHash: s.src.Schema.Hash(), Tables: tables,
@@ -363,8 +363,8 @@ func (s *pageScan) visit(ctx context.Context, tables []*catalog.Table, firstRows
 
 // chargeDecoded charges the buffers of the storage engine, which it recycles between queries and so
 // allocates itself. They hold the largest batch so far three times: encoded, decoded and copied.
-func (s *pageScan) chargeDecoded(rows *sql.Rows) {
-	bytes := alloc.Size[int64](rows.Len()) + alloc.Size[sql.Values](len(s.Stored))
+func (s *pageScan) chargeDecoded(rows *col.Rows) {
+	bytes := alloc.Size[int64](rows.Len()) + alloc.Size[col.Values](len(s.Stored))
 	for i := range rows.Columns {
 		bytes += rows.Columns[i].Size()
 	}
@@ -399,7 +399,7 @@ func (s *pageScan) summaryOf(b *scan.Summary, field int) *scan.ColumnSummary {
 }
 
 // evaluate returns the outputs for those of the rows [from, to) that pass the filter.
-func (s *pageScan) evaluate(t *catalog.Table, rows *sql.Rows, from, to int) *Batch {
+func (s *pageScan) evaluate(t *catalog.Table, rows *col.Rows, from, to int) *Batch {
 	in := &s.in
 	in.Rows = to - from
 	s.rowsRead += int64(in.Rows)
@@ -413,7 +413,7 @@ func (s *pageScan) evaluate(t *catalog.Table, rows *sql.Rows, from, to int) *Bat
 }
 
 // loadField sets field i of s.in to the rows [from, to) of t. If the field is stored, column is its index in rows.
-func (s *pageScan) loadField(i int, t *catalog.Table, rows *sql.Rows, column, from, to int) {
+func (s *pageScan) loadField(i int, t *catalog.Table, rows *col.Rows, column, from, to int) {
 	in, buffer := &s.in.Columns[i], &s.copies.Columns[i]
 	switch f := &s.Fields[i]; {
 	case f.Kind == FieldTime:

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -138,7 +138,7 @@ func (a *pageAggregation) addRows(ctx context.Context, i int, b *Batch, last int
 	return nil
 }
 
-func hasValue(v *sql.Values) bool {
+func hasValue(v *col.Values) bool {
 	for row := range v.Len() {
 		if !v.Nulls.Get(row) {
 			return true

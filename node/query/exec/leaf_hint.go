@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
@@ -22,10 +22,10 @@ func (s *pageScan) applyTagHint() {
 		return
 	}
 	if hint.Distinct {
-		s.listedValues = map[sql.Value]bool{}
+		s.listedValues = map[col.Value]bool{}
 	}
-	s.omission = &catalog.Omission{Schema: s.src.Schema, Tag: tag, Key: hint.Key, Omits: func(v sql.Value) bool {
-		isText := v.Type == sql.TypeVarchar || v.Type == sql.TypeNChar
+	s.omission = &catalog.Omission{Schema: s.src.Schema, Tag: tag, Key: hint.Key, Omits: func(v col.Value) bool {
+		isText := v.Type == col.TypeVarchar || v.Type == col.TypeNChar
 		if isText && !strings.HasPrefix(v.Text, hint.Prefix) {
 			return true
 		}

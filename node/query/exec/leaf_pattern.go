@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -17,14 +18,14 @@ func (l *Leaf) SelectsDatabase(m *alloc.Allocator, name string) bool {
 	if l.DatabaseFilter == nil {
 		return true
 	}
-	b := NewBatch(m, []sql.Column{DatabaseColumn})
+	b := NewBatch(m, []col.Column{DatabaseColumn})
 	b.Columns[0].AppendText(name)
 	b.Rows = 1
 	return l.DatabaseFilter.Eval(b).Value(0).Int != 0
 }
 
 // DatabaseColumn declares the values of FieldDatabaseName.
-var DatabaseColumn = sql.Column{Name: sql.DatabaseColumn, Type: sql.TypeVarchar, Length: sql.MaxDatabaseName}
+var DatabaseColumn = col.Column{Name: sql.DatabaseColumn, Type: col.TypeVarchar, Length: sql.MaxDatabaseName}
 
 // Bind finds the columns and tags of l in schema, by name. Those that it lacks become FieldAbsent. Bind
 // returns fault.ErrSchemaChanged if one has another type than l expects, or is longer.
@@ -46,7 +47,7 @@ func (l *Leaf) Bind(database string, schema *catalog.Schema) error {
 }
 
 func (l *Leaf) bindField(f *Field, schema *catalog.Schema) error {
-	var stored []sql.Column
+	var stored []col.Column
 	switch f.Kind {
 	case FieldColumn:
 		stored, f.Index = schema.Live(), schema.IndexInLive(f.Name)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -36,10 +36,10 @@ const (
 )
 
 // PresenceColumns are the columns of a PresencePage.
-var PresenceColumns = []sql.Column{
-	{Name: "name", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes},
-	{Name: "type", Type: sql.TypeInt},
-	{Name: "presence", Type: sql.TypeInt},
+var PresenceColumns = []col.Column{
+	{Name: "name", Type: col.TypeVarchar, Length: catalog.MaxNameBytes},
+	{Name: "type", Type: col.TypeInt},
+	{Name: "presence", Type: col.TypeInt},
 }
 
 // Beyond these sizes of a super table, the fixed cost of a query matters little.
@@ -50,7 +50,7 @@ const (
 
 // PresencePage returns the page that r asks for, allocated from m. It searches the columns whose type is wanted.
 func PresencePage(
-	ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, r *route.PageRequest, times block.Range, wanted func(sql.Type) bool,
+	ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, r *route.PageRequest, times block.Range, wanted func(col.Type) bool,
 ) (*route.Page, error) {
 	scratch := m.Fork(ctx)
 	defer scratch.Release()
@@ -73,7 +73,7 @@ func PresencePage(
 		case err == nil:
 			s.addSearched()
 		case errors.Is(err, errSearchTooLong), errors.Is(err, fault.ErrSchemaChanged), errors.Is(err, fault.ErrNoTable):
-			s.addRow(sql.Column{Name: stable.Name}, UnsearchedTable)
+			s.addRow(col.Column{Name: stable.Name}, UnsearchedTable)
 		default:
 			return nil, err
 		}
@@ -86,7 +86,7 @@ var errSearchTooLong = errors.New("the search for values takes too long")
 // presenceScan is the state of a PresencePage. Its source and its Stored columns are those of the current super table.
 type presenceScan struct {
 	pageScan
-	wanted  func(sql.Type) bool
+	wanted  func(col.Type) bool
 	missing []bool // for each of Stored, whether no value has been found
 }
 
@@ -149,7 +149,7 @@ func (s *presenceScan) searchTables(ctx context.Context, tables []*catalog.Table
 			}
 			return !s.overdue() // only Rows can end the search
 		},
-		Rows: func(rows *sql.Rows) error {
+		Rows: func(rows *col.Rows) error {
 			s.chargeDecoded(rows)
 			s.rowsRead += int64(rows.Len())
 			for i := range s.missing {
@@ -182,12 +182,12 @@ func (s *presenceScan) addSearched() {
 	for _, tag := range s.src.Schema.Tags() {
 		s.addRow(tag, TagColumn)
 	}
-	s.addRow(sql.Column{Name: s.src.Name}, SearchedTable)
+	s.addRow(col.Column{Name: s.src.Name}, SearchedTable)
 }
 
-func (s *presenceScan) addRow(c sql.Column, p Presence) {
-	s.out.Columns[0].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: c.Name})
-	s.out.Columns[1].AppendValue(sql.Value{Type: sql.TypeInt, Int: int64(c.Type)})
-	s.out.Columns[2].AppendValue(sql.Value{Type: sql.TypeInt, Int: int64(p)})
+func (s *presenceScan) addRow(c col.Column, p Presence) {
+	s.out.Columns[0].AppendValue(col.Value{Type: col.TypeVarchar, Text: c.Name})
+	s.out.Columns[1].AppendValue(col.Value{Type: col.TypeInt, Int: int64(c.Type)})
+	s.out.Columns[2].AppendValue(col.Value{Type: col.TypeInt, Int: int64(p)})
 	s.out.Rows++
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -35,7 +35,7 @@ type sparseAggregation struct {
 	times      []int64 // by group, the timestamp of the row that LAST_ROW has picked, or noTime
 	runs       []expr.Run
 	matches    []int32
-	inputs     []sql.Values
+	inputs     []col.Values
 	current    int              // the index of the current table in the chunk
 	present    []int            // as in scan.Visitor.Present
 	finished   []*catalog.Table // by index in Stored, the last table that has had a value there
@@ -97,7 +97,7 @@ func (s *sparseAggregation) readChunk(ctx context.Context) error {
 		Block: func(b *scan.Summary) bool {
 			return !s.overdue() && cpu.Yield(ctx) == nil && s.canSkip(b) // only Rows can end the page
 		},
-		Rows: func(rows *sql.Rows) error {
+		Rows: func(rows *col.Rows) error {
 			s.chargeDecoded(rows)
 			for from := 0; from < rows.Len(); from += s.stepRows {
 				if err := s.add(ctx, rows, from, min(from+s.stepRows, rows.Len())); err != nil {
@@ -174,7 +174,7 @@ func (s *sparseAggregation) group() int32 {
 }
 
 // add adds the rows [from, to). It returns scan.ErrStop if the table has no more to contribute.
-func (s *sparseAggregation) add(ctx context.Context, rows *sql.Rows, from, to int) error {
+func (s *sparseAggregation) add(ctx context.Context, rows *col.Rows, from, to int) error {
 	s.rowsRead += int64(to - from)
 	s.selectRuns(rows, from, to)
 	if len(s.runs) > 0 {
@@ -192,7 +192,7 @@ func (s *sparseAggregation) add(ctx context.Context, rows *sql.Rows, from, to in
 }
 
 // selectRuns sets s.runs to those of the rows [from, to) that pass the filter.
-func (s *sparseAggregation) selectRuns(rows *sql.Rows, from, to int) {
+func (s *sparseAggregation) selectRuns(rows *col.Rows, from, to int) {
 	s.runs = s.runs[:0]
 	if s.Filter == nil {
 		s.runs = append(s.runs, expr.Run{Group: s.group(), From: int32(from), To: int32(to)})
@@ -210,7 +210,7 @@ func (s *sparseAggregation) selectRuns(rows *sql.Rows, from, to int) {
 }
 
 // load sets a field of s.in to the rows [from, to).
-func (s *sparseAggregation) load(field int, rows *sql.Rows, from, to int) {
+func (s *sparseAggregation) load(field int, rows *col.Rows, from, to int) {
 	f := &s.Fields[field]
 	if j, ok := s.columnOf(f); ok || f.Kind != FieldColumn {
 		s.loadField(field, s.tables[s.current], rows, j, from, to)
@@ -223,7 +223,7 @@ func (s *sparseAggregation) load(field int, rows *sql.Rows, from, to int) {
 }
 
 // accumulate adds s.runs, which is not empty.
-func (s *sparseAggregation) accumulate(rows *sql.Rows) error {
+func (s *sparseAggregation) accumulate(rows *col.Rows) error {
 	group, first := s.runs[0].Group, int(s.runs[0].From)
 	if s.lastRow {
 		if rows.Timestamps[first] <= s.times[group] {
@@ -260,7 +260,7 @@ func (s *sparseAggregation) accumulate(rows *sql.Rows) error {
 	return nil
 }
 
-func hasValueIn(v *sql.Values, runs []expr.Run) bool {
+func hasValueIn(v *col.Values, runs []expr.Run) bool {
 	for _, r := range runs {
 		for row := r.From; row < r.To; row++ {
 			if !v.Nulls.Get(int(row)) {
@@ -284,7 +284,7 @@ func (s *sparseAggregation) finish() error {
 			s.runs = alloc.Append(s.scratch, s.runs, expr.Run{Group: row, From: row, To: row + 1})
 		}
 	}
-	nulls := NewBatch(s.scratch, []sql.Column{{Type: sql.TypeBigInt}})
+	nulls := NewBatch(s.scratch, []col.Column{{Type: col.TypeBigInt}})
 	nulls.Columns[0].AppendNulls(len(s.times))
 	for _, call := range slices.Concat(s.callOf, s.absent) {
 		if call >= 0 {

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -22,14 +22,14 @@ import (
 const maxChunkTables = 1024
 
 // valueOf returns the value of a field that is constant within t.
-func (l *Leaf) valueOf(f *Field, schema *catalog.Schema, t *catalog.Table) sql.Value {
+func (l *Leaf) valueOf(f *Field, schema *catalog.Schema, t *catalog.Table) col.Value {
 	switch f.Kind {
 	case FieldTableName:
-		return sql.Value{Type: sql.TypeVarchar, Text: t.Name}
+		return col.Value{Type: col.TypeVarchar, Text: t.Name}
 	case FieldDatabaseName:
-		return sql.Value{Type: sql.TypeVarchar, Text: l.database}
+		return col.Value{Type: col.TypeVarchar, Text: l.database}
 	case FieldAbsent:
-		return sql.Value{}
+		return col.Value{}
 	}
 	return schema.Tag(t, f.Index)
 }

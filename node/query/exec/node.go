@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -23,7 +24,7 @@ type Body func(ctx context.Context, m *alloc.Allocator, emit Emit) error
 
 // Node is an operator with its inputs.
 type Node struct {
-	Columns []sql.Column
+	Columns []col.Column
 	// Detail, if set, describes the operator's arguments for EXPLAIN.
 	Detail func() string
 
@@ -35,7 +36,7 @@ type Node struct {
 }
 
 // NewNode returns an operator. EXPLAIN shows its name and inputs; body must run the inputs itself.
-func NewNode(name string, columns []sql.Column, body Body, inputs ...*Node) *Node {
+func NewNode(name string, columns []col.Column, body Body, inputs ...*Node) *Node {
 	return &Node{name: name, Columns: columns, body: body, inputs: inputs}
 }
 
@@ -76,7 +77,7 @@ const maxDetailBytes = 1000
 // Explain returns one line of text for each operator of a plan. With analyze, it first runs the
 // plan, discards its rows, and adds the row count and time of each operator.
 func Explain(root *Node, analyze bool) *Node {
-	columns := []sql.Column{{Name: "QUERY_PLAN", Type: sql.TypeVarchar, Length: 4 * maxDetailBytes}}
+	columns := []col.Column{{Name: "QUERY_PLAN", Type: col.TypeVarchar, Length: 4 * maxDetailBytes}}
 	return NewNode("Explain", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		if analyze {
 			if err := root.Run(ctx, m, func(*Batch) error { return nil }); err != nil {
@@ -92,7 +93,7 @@ func Explain(root *Node, analyze bool) *Node {
 func (n *Node) explain(out *Batch, depth int, analyze bool) {
 	line := strings.Repeat("  ", depth) + "-> " + n.name
 	if n.Detail != nil {
-		line += " " + sql.Truncate(n.Detail(), maxDetailBytes)
+		line += " " + printable.Truncate(n.Detail(), maxDetailBytes)
 	}
 	if analyze {
 		line += fmt.Sprintf(" (rows=%d time=%.3fms)", n.rows, 1000*n.elapsed.Seconds())

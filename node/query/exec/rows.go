@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -14,7 +15,7 @@ import (
 
 // Values returns the rows of b.
 func Values(b *Batch) *Node {
-	columns := make([]sql.Column, len(b.Columns))
+	columns := make([]col.Column, len(b.Columns))
 	for i := range columns {
 		columns[i] = b.Columns[i].Column
 	}
@@ -22,8 +23,8 @@ func Values(b *Batch) *Node {
 }
 
 // ColumnsOf returns the types of expressions.
-func ColumnsOf(exprs []*expr.Expr) []sql.Column {
-	columns := make([]sql.Column, len(exprs))
+func ColumnsOf(exprs []*expr.Expr) []col.Column {
+	columns := make([]col.Column, len(exprs))
 	for i, e := range exprs {
 		columns[i] = e.Column
 	}
@@ -84,7 +85,7 @@ type selection struct {
 	omits func(column int) bool
 }
 
-func newSelection(m *alloc.Allocator, columns []sql.Column) *selection {
+func newSelection(m *alloc.Allocator, columns []col.Column) *selection {
 	return &selection{memory: m, out: NewBatch(m, columns)}
 }
 
@@ -182,7 +183,7 @@ func Limit(in *Node, keys []int, partitions, rows sql.Limit) *Node {
 }
 
 // Union returns the rows of each input in turn, converted to the types of columns.
-func Union(env *expr.Env, columns []sql.Column, inputs ...*Node) *Node {
+func Union(env *expr.Env, columns []col.Column, inputs ...*Node) *Node {
 	return NewNode("Union", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		out := NewBatch(m, columns)
 		convert := func(b *Batch) error {
@@ -217,7 +218,7 @@ type SeriesCall struct {
 // Series appends a column for each call, and drops the rows for which no call has a result. The
 // input must be sorted by keys and then by the column time.
 func Series(in *Node, keys []int, time int, calls []SeriesCall) *Node {
-	var added []sql.Column
+	var added []col.Column
 	for _, c := range calls {
 		added = append(added, c.Column)
 	}

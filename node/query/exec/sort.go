@@ -9,7 +9,7 @@ import (
 	"sort"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -62,7 +62,7 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 func appendRowsBefore(dst []int32, keys []SortKey, b, other *Batch, row int) []int32 {
 	first := keys[0]
 	x, y := &b.Columns[first.Column], &other.Columns[first.Column]
-	typed := len(x.Nulls) == 0 && !y.Nulls.Get(row) && x.Type != sql.TypeUBigInt
+	typed := len(x.Nulls) == 0 && !y.Nulls.Get(row) && x.Type != col.TypeUBigInt
 	for i := 0; i < b.Rows; i++ {
 		if typed && len(x.Ints) > 0 {
 			i += countAfter(x.Ints[i:b.Rows], y.Ints[row], first.Desc)
@@ -179,16 +179,16 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 // minRadixRows is the number of rows from which a radix sort is faster than comparisons.
 const minRadixRows = 128
 
-func isFixedSize(v *sql.Values) bool {
-	return v.Type.Storage() == sql.StoreInts || v.Type.Storage() == sql.StoreFloats
+func isFixedSize(v *col.Values) bool {
+	return v.Type.Storage() == col.StoreInts || v.Type.Storage() == col.StoreFloats
 }
 
 // sortValue returns an integer that sorts like a value of a fixed size that is not NULL.
-func sortValue(v *sql.Values, row int, desc bool) (n int64) {
+func sortValue(v *col.Values, row int, desc bool) (n int64) {
 	switch {
 	case len(v.Floats) > 0:
 		n = expr.FloatKey(v.Floats[row])
-	case v.Type == sql.TypeUBigInt:
+	case v.Type == col.TypeUBigInt:
 		n = v.Ints[row] ^ math.MinInt64
 	default:
 		n = v.Ints[row]
@@ -231,15 +231,15 @@ func compareRows(keys []SortKey, a *Batch, i int, b *Batch, j int) int {
 }
 
 // compareValues compares two values of one type that are not NULL, in the order of expr.AppendKey.
-func compareValues(x *sql.Values, i int, y *sql.Values, j int) int {
+func compareValues(x *col.Values, i int, y *col.Values, j int) int {
 	switch {
-	case x.Type == sql.TypeUBigInt:
+	case x.Type == col.TypeUBigInt:
 		return cmp.Compare(uint64(x.Ints[i]), uint64(y.Ints[j]))
-	case x.Type.Storage() == sql.StoreInts:
+	case x.Type.Storage() == col.StoreInts:
 		return cmp.Compare(x.Ints[i], y.Ints[j])
-	case x.Type.Storage() == sql.StoreFloats:
+	case x.Type.Storage() == col.StoreFloats:
 		return cmp.Compare(x.Floats[i], y.Floats[j])
-	case x.Type == sql.TypeJSON:
+	case x.Type == col.TypeJSON:
 		return bytes.Compare(expr.AppendKey(nil, nil, x, i), expr.AppendKey(nil, nil, y, j))
 	}
 	return bytes.Compare(x.Bytes(i), y.Bytes(j))

@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -15,10 +16,10 @@ import (
 // Aggregate is a checked call of an aggregate function.
 type Aggregate struct {
 	Function *Function
-	Column   sql.Column // the type of the result
+	Column   col.Column // the type of the result
 	Args     []sql.Expr // the inputs of Add, which the caller evaluates; none for COUNT(*)
 	// State lists the columns of a partial state. It is nil if the accumulator is not a Merger.
-	State      []sql.Column
+	State      []col.Column
 	NeedsTime  bool // the result is meaningless without timestamps
 	NeedsOrder bool // the rows of each group must arrive in ascending time
 
@@ -28,7 +29,7 @@ type Aggregate struct {
 	Input     HeldInput
 
 	call   *call
-	inputs []sql.Column // the types of Args
+	inputs []col.Column // the types of Args
 	create func() Accumulator
 }
 
@@ -43,9 +44,9 @@ type Accumulator interface {
 	// Grow adds empty groups until there are at least the given number.
 	Grow(groups int)
 	// Add adds rows. times holds zeros if the source has no timestamps.
-	Add(times []int64, args []sql.Values, runs []Run) error
+	Add(times []int64, args []col.Values, runs []Run) error
 	// AppendResult appends one value, or any number of values if the function is MultiRow.
-	AppendResult(dst *sql.Values, group int32) error
+	AppendResult(dst *col.Values, group int32) error
 
 	// use sets the allocator for the states. Aggregate.New calls it.
 	use(*alloc.Allocator)
@@ -54,9 +55,9 @@ type Accumulator interface {
 // Merger is implemented by the accumulators that can combine partial states.
 type Merger interface {
 	// AppendState appends one row for each group, in order. dst has the columns of Aggregate.State.
-	AppendState(dst []sql.Values)
+	AppendState(dst []col.Values)
 	// Merge adds rows that AppendState produced.
-	Merge(state []sql.Values, runs []Run)
+	Merge(state []col.Values, runs []Run)
 }
 
 // Summarizer is implemented by the accumulators that can add a block without decoding it. args has
@@ -86,18 +87,18 @@ func (env *Env) BindAggregate(e *sql.Call, s Scope) (*Aggregate, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newAggregate(c, []sql.Expr{c.input}, []sql.Column{c.args[0].Column})
+	return newAggregate(c, []sql.Expr{c.input}, []col.Column{c.args[0].Column})
 }
 
-func newAggregate(c *call, args []sql.Expr, inputs []sql.Column) (*Aggregate, error) {
+func newAggregate(c *call, args []sql.Expr, inputs []col.Column) (*Aggregate, error) {
 	a := alloc.New(c.Memory, Aggregate{Function: c.function, Column: inputs[len(inputs)-1], Args: args, call: c, inputs: inputs})
 	return a, c.function.aggregate(c, a)
 }
 
 // Companion returns an aggregate that yields e, of type c, for the rows that the Selector a selects.
 // Given the same input, both select the same rows in the same order.
-func (a *Aggregate) Companion(e sql.Expr, c sql.Column) *Aggregate {
-	companion, _ := newAggregate(a.call, []sql.Expr{a.Args[0], e}, []sql.Column{a.inputs[0], c}) // the call was checked
+func (a *Aggregate) Companion(e sql.Expr, c col.Column) *Aggregate {
+	companion, _ := newAggregate(a.call, []sql.Expr{a.Args[0], e}, []col.Column{a.inputs[0], c}) // the call was checked
 	return companion
 }
 
@@ -124,7 +125,7 @@ func (s *states[T]) Grow(groups int) {
 }
 
 // denseRuns splits runs into non-empty runs without the rows in nulls.
-func denseRuns(runs []Run, nulls sql.Bitmap) iter.Seq[Run] {
+func denseRuns(runs []Run, nulls col.Bitmap) iter.Seq[Run] {
 	return func(yield func(Run) bool) {
 		for _, r := range runs {
 			for r.From < r.To {
@@ -142,7 +143,7 @@ func denseRuns(runs []Run, nulls sql.Bitmap) iter.Seq[Run] {
 }
 
 // firstNull returns the first row of r that is in nulls, or r.To.
-func firstNull(r Run, nulls sql.Bitmap) int32 {
+func firstNull(r Run, nulls col.Bitmap) int32 {
 	for r.From < r.To && !nulls.Get(int(r.From)) {
 		r.From++
 	}
@@ -150,7 +151,7 @@ func firstNull(r Run, nulls sql.Bitmap) int32 {
 }
 
 // eachRow yields the group and the index of each row of runs that is not in nulls.
-func eachRow(runs []Run, nulls sql.Bitmap) iter.Seq2[int32, int] {
+func eachRow(runs []Run, nulls col.Bitmap) iter.Seq2[int32, int] {
 	return func(yield func(int32, int) bool) {
 		for _, r := range runs {
 			for i := int(r.From); i < int(r.To); i++ {
@@ -163,9 +164,9 @@ func eachRow(runs []Run, nulls sql.Bitmap) iter.Seq2[int32, int] {
 }
 
 // appendIf appends v if ok is true, and NULL otherwise.
-func appendIf(dst *sql.Values, ok bool, v sql.Value) {
+func appendIf(dst *col.Values, ok bool, v col.Value) {
 	if !ok {
-		v = sql.Value{}
+		v = col.Value{}
 	}
 	dst.AppendValue(v)
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -26,7 +27,7 @@ func (b *Batch) accumulate(a *Aggregate, runs ...Run) (Accumulator, error) {
 	return acc, acc.Add(b.Columns[0].Ints, b.eval(a.Args...), runs)
 }
 
-func (b *Batch) aggregate(a *Aggregate, runs ...Run) (*sql.Values, error) {
+func (b *Batch) aggregate(a *Aggregate, runs ...Run) (*col.Values, error) {
 	acc, err := b.accumulate(a, runs...)
 	if err != nil {
 		return nil, err
@@ -34,14 +35,14 @@ func (b *Batch) aggregate(a *Aggregate, runs ...Run) (*sql.Values, error) {
 	return resultOf(a, acc, 0)
 }
 
-func resultOf(a *Aggregate, acc Accumulator, group int32) (*sql.Values, error) {
-	out := &sql.Values{Column: a.Column}
+func resultOf(a *Aggregate, acc Accumulator, group int32) (*col.Values, error) {
+	out := &col.Values{Column: a.Column}
 	return out, acc.AppendResult(out, group)
 }
 
 // merged computes a from a partial state for each run.
-func (b *Batch) merged(a *Aggregate, runs ...Run) (*sql.Values, error) {
-	state := sql.NewRows(a.State, 0).Columns
+func (b *Batch) merged(a *Aggregate, runs ...Run) (*col.Values, error) {
+	state := col.NewRows(a.State, 0).Columns
 	for _, r := range runs {
 		must(b.accumulate(a, r)).(Merger).AppendState(state)
 	}
@@ -51,7 +52,7 @@ func (b *Batch) merged(a *Aggregate, runs ...Run) (*sql.Values, error) {
 }
 
 // summarized computes a from a summary for each run, where that is possible.
-func (b *Batch) summarized(a *Aggregate, runs ...Run) (*sql.Values, error) {
+func (b *Batch) summarized(a *Aggregate, runs ...Run) (*col.Values, error) {
 	acc, times, args := must(b.accumulate(a)), b.Columns[0].Ints, b.eval(a.Args...)
 	for _, r := range runs {
 		summary := &scan.Summary{Rows: int(r.To - r.From), First: times[r.From], Last: times[r.To-1]}
@@ -133,7 +134,7 @@ func TestExtend(t *testing.T) {
 
 // shuffled returns a batch whose columns i and d hold the numbers below n.
 func shuffled(n int) *Batch {
-	columns := sql.NewRows([]sql.Column{timestampType, {Name: "i", Type: sql.TypeBigInt}, {Name: "d", Type: sql.TypeDouble}}, n).Columns
+	columns := col.NewRows([]col.Column{timestampType, {Name: "i", Type: col.TypeBigInt}, {Name: "d", Type: col.TypeDouble}}, n).Columns
 	for ts, v := range rand.New(rand.NewPCG(1, 2)).Perm(n) {
 		columns[0].AppendValue(timestamp(int64(ts)))
 		columns[1].AppendValue(integer(int64(v)))
@@ -194,19 +195,19 @@ func FuzzSketchState(tf *testing.F) {
 	f.Add(make([]byte, centroidBytes))
 	f.Add(make([]byte, registerCount))
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		state, runs := []sql.Values{{Column: sql.Column{Type: sql.TypeVarchar}}}, []Run{{To: 1}}
+		state, runs := []col.Values{{Column: col.Column{Type: col.TypeVarchar}}}, []Run{{To: 1}}
 		state[0].AppendBytes(b)
 		digest, counter := &tDigest{}, &hyperLogLog{}
 		digest.Grow(1)
 		digest.Merge(state, runs)
-		_ = digest.AppendResult(&sql.Values{Column: doubleType}, 0)
+		_ = digest.AppendResult(&col.Values{Column: doubleType}, 0)
 		counter.Grow(1)
 		counter.Merge(state, runs)
-		_ = counter.AppendResult(&sql.Values{Column: sql.Column{Type: sql.TypeBigInt}}, 0)
+		_ = counter.AppendResult(&col.Values{Column: col.Column{Type: col.TypeBigInt}}, 0)
 		exact := &percentiles{percents: []*Expr{{value: double(50)}}, env: &Env{}}
 		exact.Grow(1)
 		exact.Merge(state, runs)
-		_ = exact.AppendResult(&sql.Values{Column: doubleType}, 0)
+		_ = exact.AppendResult(&col.Values{Column: doubleType}, 0)
 	})
 }
 
@@ -240,8 +241,8 @@ func TestSelectRankAgreesWithSort(t *testing.T) {
 
 // -0 equals 0, so the random pivots decide which of them reaches a rank. The result must not show that.
 func TestPercentileOfZerosIsRepeatable(t *testing.T) {
-	zeros := sql.Values{Column: sql.Column{Name: "f", Type: sql.TypeDouble}, Floats: []float64{math.Copysign(0, -1), 0, math.Copysign(0, -1), 0, 0}}
-	b := &Batch{Rows: zeros.Len(), Columns: []sql.Values{zeros}}
+	zeros := col.Values{Column: col.Column{Name: "f", Type: col.TypeDouble}, Floats: []float64{math.Copysign(0, -1), 0, math.Copysign(0, -1), 0, 0}}
+	b := &Batch{Rows: zeros.Len(), Columns: []col.Values{zeros}}
 	for _, percent := range []int{0, 25, 50, 75, 100} {
 		result := must(b.aggregate(b.bind(fmt.Sprintf("percentile(f, %d)", percent)), Run{To: int32(b.Rows)}))
 		if math.Signbit(result.Floats[0]) {

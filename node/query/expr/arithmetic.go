@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -25,10 +26,10 @@ func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 	switch {
 	case op == sql.OpBitAnd || op == sql.OpBitOr:
 		return env.intArithmetic(bigintType, op, x, y), nil
-	case op == sql.OpSub && a == sql.TypeTimestamp && b == a:
+	case op == sql.OpSub && a == col.TypeTimestamp && b == a:
 		difference := env.intArithmetic(bigintType, op, x, y)
 		return env.exactArithmetic(sql.OpAdd, difference, env.literal(integer(0))), env.checkExact(e, difference)
-	case (op == sql.OpAdd || op == sql.OpSub) && (a == sql.TypeTimestamp && b.Integer() || a.Integer() && b == sql.TypeTimestamp):
+	case (op == sql.OpAdd || op == sql.OpSub) && (a == col.TypeTimestamp && b.Integer() || a.Integer() && b == col.TypeTimestamp):
 		return env.intArithmetic(timestampType, op, x, y), checkSubtractedDate(e)
 	}
 
@@ -47,7 +48,7 @@ func (env *Env) numericOperand(e sql.Expr, x *Expr) (*Expr, error) {
 	if err != nil {
 		return nil, err
 	}
-	x, err = env.convertOperand(e, x, sql.TypeDouble)
+	x, err = env.convertOperand(e, x, col.TypeDouble)
 	if err == nil && isBytes(x.Column.Type) {
 		x = env.cast(x, doubleType)
 	}
@@ -96,16 +97,16 @@ func modulo(x, y float64) float64 {
 
 func (env *Env) binaryFloats(x, y *Expr, loop func(dst, x, y []float64)) *Expr {
 	x, y = env.floats(x), env.floats(y)
-	return env.node(doubleType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+	return env.node(doubleType, []*Expr{x, y}, func(out *col.Values, b *Batch) {
 		left, right := x.Eval(b), y.Eval(b)
 		loop(alloc.Extend(out.Memory, &out.Floats, b.Rows), left.Floats, right.Floats)
 		finishFloats(out, left, right)
 	})
 }
 
-func (env *Env) unaryFloats(column sql.Column, x *Expr, f func(float64) float64) *Expr {
+func (env *Env) unaryFloats(column col.Column, x *Expr, f func(float64) float64) *Expr {
 	x = env.floats(x)
-	return env.node(column, []*Expr{x}, func(out *sql.Values, b *Batch) {
+	return env.node(column, []*Expr{x}, func(out *col.Values, b *Batch) {
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
 		for i, value := range v.Floats {
 			dst[i] = f(value) + 0 // the addition turns -0 into 0
@@ -115,7 +116,7 @@ func (env *Env) unaryFloats(column sql.Column, x *Expr, f func(float64) float64)
 }
 
 // finishFloats sets a result to NULL if it is not finite or if an argument is NULL.
-func finishFloats(out *sql.Values, args ...*sql.Values) {
+func finishFloats(out *col.Values, args ...*col.Values) {
 	for i, f := range out.Floats {
 		if !isFinite(f) {
 			setNull(out, i)
@@ -125,14 +126,14 @@ func finishFloats(out *sql.Values, args ...*sql.Values) {
 }
 
 // intArithmetic returns "x op y" for +, -, & and | on 64-bit integers. An overflow is NULL.
-func (env *Env) intArithmetic(column sql.Column, op sql.Op, x, y *Expr) *Expr {
+func (env *Env) intArithmetic(column col.Column, op sql.Op, x, y *Expr) *Expr {
 	args := []*Expr{x, y}
 	for i, arg := range args {
 		if isFloat(arg.Column.Type) {
 			args[i] = env.cast(arg, bigintType)
 		}
 	}
-	return env.node(column, args, func(out *sql.Values, b *Batch) {
+	return env.node(column, args, func(out *col.Values, b *Batch) {
 		left, right := args[0].Eval(b), args[1].Eval(b)
 		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			var ok bool
@@ -211,7 +212,7 @@ func compileAbs(c *call) (*Expr, error) {
 		return c.unaryFloats(x.Column, x, math.Abs), nil
 	}
 	minimum := int64(-1) << (8*x.Column.Type.Width() - 1)
-	return c.node(x.Column, c.args, func(out *sql.Values, b *Batch) {
+	return c.node(x.Column, c.args, func(out *col.Values, b *Batch) {
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		for i, n := range v.Ints {
 			dst[i] = max(n, -n)
@@ -223,7 +224,7 @@ func compileAbs(c *call) (*Expr, error) {
 	}), nil
 }
 
-func sign(v []sql.Value) sql.Value {
+func sign(v []col.Value) col.Value {
 	return convertNumber(integer(int64(cmp.Compare(asFloat(v[0]), 0))), v[0].Type)
 }
 
@@ -239,19 +240,19 @@ func rounding(round func(float64) float64) scalarFunc {
 		case float && c.args[1].isConstant && !c.args[1].isNull():
 			return c.roundFloats(x, c.args[1], round), nil
 		case float:
-			return c.apply(x.Column, func(v []sql.Value) sql.Value { return roundFloat(v[0], asCount(v[1]), round) })
+			return c.apply(x.Column, func(v []col.Value) col.Value { return roundFloat(v[0], asCount(v[1]), round) })
 		}
-		return c.apply(x.Column, func(v []sql.Value) sql.Value { return roundInt(v[0], asCount(v[1]), round) })
+		return c.apply(x.Column, func(v []col.Value) col.Value { return roundInt(v[0], asCount(v[1]), round) })
 	}
 }
 
 // roundFloats applies roundFloat with a constant number of digits.
 func (env *Env) roundFloats(x, constant *Expr, round func(float64) float64) *Expr {
 	digits := asCount(constant.value)
-	return env.node(x.Column, []*Expr{x, constant}, func(out *sql.Values, b *Batch) {
+	return env.node(x.Column, []*Expr{x, constant}, func(out *col.Values, b *Batch) {
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
 		for i, f := range v.Floats {
-			result := roundFloat(sql.Value{Type: v.Type, Float: f}, digits, round)
+			result := roundFloat(col.Value{Type: v.Type, Float: f}, digits, round)
 			dst[i] = result.Float
 			if result.IsNull() {
 				out.SetNull(i)
@@ -261,7 +262,7 @@ func (env *Env) roundFloats(x, constant *Expr, round func(float64) float64) *Exp
 	})
 }
 
-func roundFloat(v sql.Value, digits int, round func(float64) float64) sql.Value {
+func roundFloat(v col.Value, digits int, round func(float64) float64) col.Value {
 	scale := math.Pow10(min(max(digits, -digits), 308))
 	if digits < 0 {
 		return Convert(nil, finite(round(v.Float/scale)*scale+0), fixedType(v.Type))
@@ -276,25 +277,25 @@ func roundFloat(v sql.Value, digits int, round func(float64) float64) sql.Value 
 }
 
 // roundInt rounds exactly. It returns NULL if the result does not fit the type of v.
-func roundInt(v sql.Value, digits int, round func(float64) float64) sql.Value {
+func roundInt(v col.Value, digits int, round func(float64) float64) col.Value {
 	if digits >= 0 {
 		return v
 	}
 	if digits < -19 { // 10^20 exceeds 64 bits
-		return sql.Value{Type: v.Type}
+		return col.Value{Type: v.Type}
 	}
 	signum := int64(cmp.Compare(asFloat(v), 0))
 	size, unit := uint64(v.Int*signum), uint64(math.Pow10(-digits))
 	firstDropped := size % unit / (unit / 10)
 	overflow, size := bits.Mul64(size/unit+uint64(round(float64(firstDropped)/10)), unit)
 	if overflow != 0 || size>>(8*v.Type.Width()-int(bit(!isUnsigned(v.Type)))) != 0 {
-		return sql.Value{}
+		return col.Value{}
 	}
-	return sql.Value{Type: v.Type, Int: int64(size) * signum}
+	return col.Value{Type: v.Type, Int: int64(size) * signum}
 }
 
 // compileRand returns a node without arguments, which is not folded.
 func compileRand(c *call) (*Expr, error) {
 	random := rand.New(rand.NewPCG(uint64(c.option(0, rand.Int64())), 0))
-	return c.perValue(doubleType, nil, func([]sql.Value) sql.Value { return double(random.Float64()) }), nil
+	return c.perValue(doubleType, nil, func([]col.Value) col.Value { return double(random.Float64()) }), nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -98,23 +99,23 @@ func (f *Function) Signature() string {
 // class is a set of argument types.
 type class struct {
 	description string
-	accepts     func(sql.Type) bool
-	coerceTo    sql.Column // the type that a NULL or a JSON value takes; zero if it is left alone
+	accepts     func(col.Type) bool
+	coerceTo    col.Column // the type that a NULL or a JSON value takes; zero if it is left alone
 }
 
 var (
-	anyClass       = &class{"any value", func(sql.Type) bool { return true }, sql.Column{}}
-	numberClass    = &class{"a number", sql.Type.Numeric, doubleType}
-	integerClass   = &class{"an integer", sql.Type.Integer, bigintType}
+	anyClass       = &class{"any value", func(col.Type) bool { return true }, col.Column{}}
+	numberClass    = &class{"a number", col.Type.Numeric, doubleType}
+	integerClass   = &class{"an integer", col.Type.Integer, bigintType}
 	textClass      = &class{"a text", isText, varcharType(0)}
 	bytesClass     = &class{"a text or binary data", isBytes, varcharType(0)}
-	fixedClass     = &class{"a number, a timestamp or a boolean", func(t sql.Type) bool { return !isBytes(t) }, doubleType}
-	measureClass   = &class{"a number or a timestamp", func(t sql.Type) bool { return t.Numeric() || t == sql.TypeTimestamp }, doubleType}
-	signalClass    = &class{"a number or a boolean", func(t sql.Type) bool { return t.Numeric() || t == sql.TypeBool }, doubleType}
-	timestampClass = &class{"a timestamp", func(t sql.Type) bool { return t == sql.TypeTimestamp }, sql.Column{}}
+	fixedClass     = &class{"a number, a timestamp or a boolean", func(t col.Type) bool { return !isBytes(t) }, doubleType}
+	measureClass   = &class{"a number or a timestamp", func(t col.Type) bool { return t.Numeric() || t == col.TypeTimestamp }, doubleType}
+	signalClass    = &class{"a number or a boolean", func(t col.Type) bool { return t.Numeric() || t == col.TypeBool }, doubleType}
+	timestampClass = &class{"a timestamp", func(t col.Type) bool { return t == col.TypeTimestamp }, col.Column{}}
 	durationClass  = &class{description: "a duration of fixed length, such as 1s"}
 	timeClass      = &class{"a timestamp, an integer or a time as text",
-		func(t sql.Type) bool { return t == sql.TypeTimestamp || t.Integer() || isText(t) }, varcharType(0)}
+		func(t col.Type) bool { return t == col.TypeTimestamp || t.Integer() || isText(t) }, varcharType(0)}
 )
 
 // param describes a parameter. Optional parameters come last, and only the last may repeat.
@@ -227,7 +228,7 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 		return nil, err
 	}
 	given := x.Column.Type
-	if p.class.coerceTo.Type != sql.TypeNull {
+	if p.class.coerceTo.Type != col.TypeNull {
 		if x, err = c.coerceOperand(e, x, p.class.coerceTo); err != nil {
 			return nil, err
 		}
@@ -272,12 +273,12 @@ func (c *call) option(i int, fallback int64) int64 {
 }
 
 // apply implements the call by f, for the rows in which no argument is NULL.
-func (c *call) apply(column sql.Column, f valueFunc) (*Expr, error) {
+func (c *call) apply(column col.Column, f valueFunc) (*Expr, error) {
 	return c.strict(column, c.args, f), nil
 }
 
 // returns implements a function with a fixed result type.
-func returns(column sql.Column, f valueFunc) scalarFunc {
+func returns(column col.Column, f valueFunc) scalarFunc {
 	return func(c *call) (*Expr, error) { return c.apply(column, f) }
 }
 
@@ -287,7 +288,7 @@ func keepsType(f valueFunc) scalarFunc {
 }
 
 // always implements a function with a constant result.
-func always(v sql.Value) scalarFunc { return func(c *call) (*Expr, error) { return c.literal(v), nil } }
+func always(v col.Value) scalarFunc { return func(c *call) (*Expr, error) { return c.literal(v), nil } }
 
 func compileUser(c *call) (*Expr, error) { return c.literal(text(c.User)), nil }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -19,74 +20,74 @@ import (
 const maxNumberChars = 32
 
 // Convert converts v to the type of a column, as CAST does.
-func Convert(env *Env, v sql.Value, to sql.Column) sql.Value {
-	if v.Type == sql.TypeJSON && to.Type != sql.TypeJSON {
+func Convert(env *Env, v col.Value, to col.Column) col.Value {
+	if v.Type == col.TypeJSON && to.Type != col.TypeJSON {
 		if s := jsonScalar(v.Text); !s.IsNull() || !isBytes(to.Type) {
 			v = s
 		}
 	}
 	switch {
-	case v.IsNull() || to.Type.Storage() == sql.StoreNone || to.Type == sql.TypeJSON && v.Type != to.Type:
-		return sql.Value{}
+	case v.IsNull() || to.Type.Storage() == col.StoreNone || to.Type == col.TypeJSON && v.Type != to.Type:
+		return col.Value{}
 	case isBytes(to.Type):
 		return fitText(formatValue(v), to)
-	case isBytes(v.Type) && to.Type == sql.TypeTimestamp:
+	case isBytes(v.Type) && to.Type == col.TypeTimestamp:
 		if ts, err := strconv.ParseInt(v.Text, 10, 64); err == nil {
 			return timestamp(ts)
 		}
 		return env.textToTime(v.Text)
-	case isBytes(v.Type) && to.Type == sql.TypeBool && (strings.EqualFold(v.Text, "true") || strings.EqualFold(v.Text, "false")):
-		return sql.Bool(len(v.Text) == len("true"))
+	case isBytes(v.Type) && to.Type == col.TypeBool && (strings.EqualFold(v.Text, "true") || strings.EqualFold(v.Text, "false")):
+		return col.Bool(len(v.Text) == len("true"))
 	}
 
 	n := asNumber(v)
 	if isBytes(v.Type) && isFloat(n.Type) && isLarge(n) && to.Type.Integer() { // reading it has changed its last digits
-		return sql.Value{}
+		return col.Value{}
 	}
 	return convertNumber(n, to.Type)
 }
 
-func convertNumber(v sql.Value, to sql.Type) sql.Value {
+func convertNumber(v col.Value, to col.Type) col.Value {
 	switch f := asFloat(v); {
 	case v.IsNull():
-	case to == sql.TypeDouble:
+	case to == col.TypeDouble:
 		return double(f)
-	case to == sql.TypeFloat:
+	case to == col.TypeFloat:
 		if f := float64(float32(f)); isFinite(f) {
-			return sql.Value{Type: to, Float: f}
+			return col.Value{Type: to, Float: f}
 		}
-	case to == sql.TypeBool:
-		return sql.Bool(f != 0)
+	case to == col.TypeBool:
+		return col.Bool(f != 0)
 	default:
 		n := widen(v.Int, signMask(v.Type))
 		if isFloat(v.Type) {
 			n = truncate(f)
 		}
 		if n.fits(to) {
-			return sql.Value{Type: to, Int: n.low}
+			return col.Value{Type: to, Int: n.low}
 		}
 	}
-	return sql.Value{}
+	return col.Value{}
 }
 
 var numberSyntax = regexp.MustCompile(`^[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?$`)
 
 // asNumber returns v, or the decimal number that it spells if it is a text. Any other text gives NULL.
 // Unlike a cast to DOUBLE, it keeps large integers exact.
-func asNumber(v sql.Value) sql.Value {
+func asNumber(v col.Value) col.Value {
 	if !isBytes(v.Type) {
 		return v
 	}
 	s := strings.TrimSpace(v.Text)
 	if !numberSyntax.MatchString(s) {
-		return sql.Value{}
+		return col.Value{}
 	}
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		return integer(n)
 	}
 	f, err := strconv.ParseFloat(s, 64)
 	if err != nil {
-		return sql.Value{}
+		return col.Value{}
 	}
 	if isLarge(double(f)) {
 		if n, ok := wholeNumber(&sql.Literal{Value: text(s)}); ok {
@@ -97,7 +98,7 @@ func asNumber(v sql.Value) sql.Value {
 }
 
 // formatValue returns v as a text. A float has its shortest decimal form.
-func formatValue(v sql.Value) string {
+func formatValue(v col.Value) string {
 	switch size := math.Abs(v.Float); {
 	case isBytes(v.Type):
 		return v.Text
@@ -110,20 +111,20 @@ func formatValue(v sql.Value) string {
 }
 
 // fitText returns NULL if s is too long.
-func fitText(s string, to sql.Column) sql.Value {
-	if len(s) > textBytes(to) || to.Type == sql.TypeNChar && charOffset(s, to.Length) < len(s) {
-		return sql.Value{}
+func fitText(s string, to col.Column) col.Value {
+	if len(s) > textBytes(to) || to.Type == col.TypeNChar && charOffset(s, to.Length) < len(s) {
+		return col.Value{}
 	}
-	return sql.Value{Type: to.Type, Text: s}
+	return col.Value{Type: to.Type, Text: s}
 }
 
 // CommonType returns a type that holds the values of both a and b, with the name of a. A text and a
 // number give a text. It returns false for JSON or binary data together with another type.
-func CommonType(a, b sql.Column) (sql.Column, bool) {
+func CommonType(a, b col.Column) (col.Column, bool) {
 	name := a.Name
 	switch {
-	case b.Type == sql.TypeNull:
-	case a.Type == sql.TypeNull:
+	case b.Type == col.TypeNull:
+	case a.Type == col.TypeNull:
 		a = b
 	case a.Type == b.Type:
 		a.Length = max(a.Length, b.Length)
@@ -132,10 +133,10 @@ func CommonType(a, b sql.Column) (sql.Column, bool) {
 	default:
 		a, b = asTextType(a), asTextType(b)
 		if !isText(a.Type) || !isText(b.Type) {
-			return sql.Column{}, false
+			return col.Column{}, false
 		}
 		a.Length = max(a.Length, b.Length)
-		if b.Type == sql.TypeNChar {
+		if b.Type == col.TypeNChar {
 			a.Type = b.Type
 		}
 	}
@@ -143,34 +144,34 @@ func CommonType(a, b sql.Column) (sql.Column, bool) {
 	return a, true
 }
 
-func asTextType(c sql.Column) sql.Column {
+func asTextType(c col.Column) col.Column {
 	if isBytes(c.Type) {
 		return c
 	}
 	return varcharType(maxNumberChars)
 }
 
-func commonNumberType(a, b sql.Type) sql.Type {
+func commonNumberType(a, b col.Type) col.Type {
 	switch {
 	case isFloat(a) || isFloat(b):
-		return sql.TypeDouble
-	case a == sql.TypeTimestamp || b == sql.TypeTimestamp:
-		return sql.TypeTimestamp
-	case isUnsigned(a) == isUnsigned(b) || a == sql.TypeBool || b == sql.TypeBool:
+		return col.TypeDouble
+	case a == col.TypeTimestamp || b == col.TypeTimestamp:
+		return col.TypeTimestamp
+	case isUnsigned(a) == isUnsigned(b) || a == col.TypeBool || b == col.TypeBool:
 		return max(a, b) // the types are numbered by width
-	case a == sql.TypeUBigInt || b == sql.TypeUBigInt:
-		return sql.TypeDouble
+	case a == col.TypeUBigInt || b == col.TypeUBigInt:
+		return col.TypeDouble
 	}
-	return sql.TypeBigInt
+	return col.TypeBigInt
 }
 
 // unify converts args, the alternative results of e, in place to their common type.
-func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
-	typed := slices.IndexFunc(args, func(x *Expr) bool { return x.Column.Type != sql.TypeJSON && x.Column.Type != sql.TypeNull })
-	var common sql.Column
+func (env *Env) unify(e sql.Expr, args []*Expr) (col.Column, error) {
+	typed := slices.IndexFunc(args, func(x *Expr) bool { return x.Column.Type != col.TypeJSON && x.Column.Type != col.TypeNull })
+	var common col.Column
 	alternatives := alloc.Make[Alternative](env.Memory, len(args))
 	for i := range args {
-		if typed >= 0 && args[i].Column.Type == sql.TypeJSON {
+		if typed >= 0 && args[i].Column.Type == col.TypeJSON {
 			x, err := env.coerceOperand(e, args[i], fixedType(jsonKind(args[typed].Column.Type)))
 			if err != nil {
 				return common, err
@@ -186,7 +187,7 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 	}
 
 	common = NarrowType(common, alternatives)
-	if common.Type == sql.TypeDouble {
+	if common.Type == col.TypeDouble {
 		if err := env.checkExact(e, args...); err != nil {
 			return common, err
 		}
@@ -200,20 +201,20 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 	return common, nil
 }
 
-func (env *Env) cast(x *Expr, to sql.Column) *Expr {
+func (env *Env) cast(x *Expr, to col.Column) *Expr {
 	switch from := x.Column.Type; {
-	case from.Integer() && to.Type == sql.TypeDouble:
+	case from.Integer() && to.Type == col.TypeDouble:
 		return env.floats(x)
 	case from.Numeric() && to.Type.Integer():
 		return env.castToInteger(x, to)
 	}
-	return env.strict(to, []*Expr{x}, func(v []sql.Value) sql.Value { return Convert(env, v[0], to) })
+	return env.strict(to, []*Expr{x}, func(v []col.Value) col.Value { return Convert(env, v[0], to) })
 }
 
 // castToInteger is cast from a number to an integer.
-func (env *Env) castToInteger(x *Expr, to sql.Column) *Expr {
+func (env *Env) castToInteger(x *Expr, to col.Column) *Expr {
 	var exact []int128
-	result := env.node(to, []*Expr{x}, func(out *sql.Values, b *Batch) {
+	result := env.node(to, []*Expr{x}, func(out *col.Values, b *Batch) {
 		exact = exact[:0]
 		v := x.loadIntegers(alloc.Extend(out.Memory, &exact, b.Rows), b)
 		dst := alloc.Extend(out.Memory, &out.Ints, b.Rows)
@@ -234,7 +235,7 @@ func (env *Env) floats(x *Expr) *Expr {
 	if isFloat(x.Column.Type) {
 		return x
 	}
-	return env.node(doubleType, []*Expr{x}, func(out *sql.Values, b *Batch) {
+	return env.node(doubleType, []*Expr{x}, func(out *col.Values, b *Batch) {
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
 		copyAsFloats(dst, v, 0)
 		copyNulls(out, v)
@@ -244,18 +245,18 @@ func (env *Env) floats(x *Expr) *Expr {
 func compileCast(c *call) (*Expr, error) {
 	from, to := c.args[0].Column.Type, c.source.Type
 	switch {
-	case to.Type == sql.TypeNull:
+	case to.Type == col.TypeNull:
 		return nil, c.invalidValue("expected CAST(x AS type)")
-	case to.Type == sql.TypeDecimal:
-		return nil, sql.ErrDecimal
-	case to.Type == sql.TypeGeometry || to.Type == sql.TypeBlob:
+	case to.Type == col.TypeDecimal:
+		return nil, col.ErrDecimal
+	case to.Type == col.TypeGeometry || to.Type == col.TypeBlob:
 		return nil, sql.Unsupported("CAST to " + to.Type.String())
-	case to.Type == sql.TypeJSON,
-		from == sql.TypeVarBinary && to.Type != from,
-		to.Type == sql.TypeVarBinary && !isBytes(from) && from != sql.TypeNull:
+	case to.Type == col.TypeJSON,
+		from == col.TypeVarBinary && to.Type != from,
+		to.Type == col.TypeVarBinary && !isBytes(from) && from != col.TypeNull:
 		return nil, invalid(c.source, errcode.ArgumentType, "cannot convert %s to %s", from, to.Type)
 	}
-	if to.Type == sql.TypeTimestamp {
+	if to.Type == col.TypeTimestamp {
 		if err := CheckQuotedDate(c.source.Args[0]); err != nil {
 			return nil, err
 		}

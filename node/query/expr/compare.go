@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -44,7 +45,7 @@ func (o outcomes) mirror() outcomes { return o&equal | (o&less)<<2 | (o&greater)
 // comparison returns "x op y", after converting either side to suit the other side.
 // ex and ey are the syntax trees of x and y, used only in error messages.
 func (env *Env) comparison(op sql.Op, ex sql.Expr, x *Expr, ey sql.Expr, y *Expr) (*Expr, error) {
-	if x.Column.Type == sql.TypeJSON || y.Column.Type == sql.TypeJSON {
+	if x.Column.Type == col.TypeJSON || y.Column.Type == col.TypeJSON {
 		return env.compareMembers(comparisons[op], x, y), env.checkComparison(ex, x, y)
 	}
 	x, err := env.convertOperand(ex, x, y.Column.Type)
@@ -59,7 +60,7 @@ func (env *Env) comparison(op sql.Op, ex sql.Expr, x *Expr, ey sql.Expr, y *Expr
 
 // isNull reports whether x is known to be NULL in every row.
 func (x *Expr) isNull() bool {
-	return x.Column.Type == sql.TypeNull || x.isConstant && x.value.IsNull()
+	return x.Column.Type == col.TypeNull || x.isConstant && x.value.IsNull()
 }
 
 // compare compares operands that convertOperand has prepared.
@@ -76,12 +77,12 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	var result *Expr
 	switch a, b := x.Column.Type, y.Column.Type; {
 	case isBytes(a) != isBytes(b): // the minimum and maximum of texts do not bound their numbers
-		return env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value {
+		return env.strict(boolType, []*Expr{x, y}, func(v []col.Value) col.Value {
 			left, right := asNumber(v[0]), asNumber(v[1])
 			if left.IsNull() || right.IsNull() {
-				return sql.Value{}
+				return col.Value{}
 			}
-			return sql.Bool(want.has(Compare(left, right)))
+			return col.Bool(want.has(Compare(left, right)))
 		})
 	case isBytes(a):
 		result = env.compareTexts(want, x, y)
@@ -90,18 +91,18 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	case isFloat(a) || isFloat(b):
 		bound, _ := Number(y.value)
 		result = compareNumbers(env, want, env.floats(x), env.floats(y), bound)
-	case a == sql.TypeUBigInt || b == sql.TypeUBigInt:
-		result = env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value { return sql.Bool(want.has(compareInts(v[0], v[1]))) })
+	case a == col.TypeUBigInt || b == col.TypeUBigInt:
+		result = env.strict(boolType, []*Expr{x, y}, func(v []col.Value) col.Value { return col.Bool(want.has(compareInts(v[0], v[1]))) })
 	default:
 		result = compareNumbers(env, want, x, y, y.value.Int)
-		if a == sql.TypeTimestamp && x.isInput && y.isConstant {
+		if a == col.TypeTimestamp && x.isInput && y.isConstant {
 			env.describeTimes(timeSet{input: x, test: result, comparisons: 1, want: want, bound: y.value.Int})
 		}
 	}
 
 	// A block can be skipped if no value between its minimum and its maximum gives a wanted outcome.
 	if x.isInput && y.isConstant {
-		result.mayMatch = rangeFilter(x, func(low, high sql.Value) bool {
+		result.mayMatch = rangeFilter(x, func(low, high col.Value) bool {
 			from, to := Compare(low, y.value), Compare(high, y.value)
 			spansConstant := from < 0 && to > 0
 			return want.has(from) || want.has(to) || want.has(0) && spansConstant
@@ -111,7 +112,7 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 }
 
 // rangeFilter returns a filter that tests the minimum and maximum of the input column x.
-func rangeFilter(x *Expr, mayMatch func(low, high sql.Value) bool) blockFilter {
+func rangeFilter(x *Expr, mayMatch func(low, high col.Value) bool) blockFilter {
 	return func(columns summaries, rows int) bool {
 		s, t := columns(x.index), x.Column.Type
 		return s == nil || s.Nulls < rows && (!s.HasValues || mayMatch(scalarValue(t, s.Min), scalarValue(t, s.Max)))
@@ -120,7 +121,7 @@ func rangeFilter(x *Expr, mayMatch func(low, high sql.Value) bool) blockFilter {
 
 // compareNumbers compares operands that are stored as T. bound is the value of y if y is constant.
 func compareNumbers[T number](env *Env, want outcomes, x, y *Expr, bound T) *Expr {
-	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+	return env.node(boolType, []*Expr{x, y}, func(out *col.Values, b *Batch) {
 		left, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		if y.isConstant {
 			compareToBound(dst, want, *numbers[T](left), bound)
@@ -163,7 +164,7 @@ func holds[T number](want outcomes, a, b T) int64 {
 
 func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
 	oneRow := &Batch{Rows: 1}
-	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+	return env.node(boolType, []*Expr{x, y}, func(out *col.Values, b *Batch) {
 		left, dst, stride := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows), 1
 		if y.isConstant && !x.isConstant {
 			b, stride = oneRow, 0 // do not copy the constant for each row
@@ -178,10 +179,10 @@ func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
 
 // convertOperand prepares x, compiled from e, for comparison with a value of type other. See
 // sql.TimeContext.Comparand for a constant, and convertText for any other text.
-func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
+func (env *Env) convertOperand(e sql.Expr, x *Expr, other col.Type) (*Expr, error) {
 	parsesText := isBytes(x.Column.Type) && !isBytes(other)
 	switch {
-	case other == sql.TypeNull || x.isNull():
+	case other == col.TypeNull || x.isNull():
 		return x, nil
 	case parsesText && !x.isConstant:
 		return env.convertText(e, x, other)
@@ -190,7 +191,7 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 	case parsesText && len(x.value.Text) > maxRereadBytes:
 		return nil, invalid(e, errcode.ValueType, "too long for a number or a time")
 	}
-	if other == sql.TypeTimestamp {
+	if other == col.TypeTimestamp {
 		if err := CheckQuotedDate(e); err != nil {
 			return nil, err
 		}
@@ -198,7 +199,7 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 	l, isLiteral := e.(*sql.Literal)
 	if !isLiteral {
 		l = &sql.Literal{Value: x.value}
-		if env.StrictText && other.Storage() == sql.StoreInts && math.Abs(x.value.Float) >= 1<<53 {
+		if env.StrictText && other.Storage() == col.StoreInts && math.Abs(x.value.Float) >= 1<<53 {
 			return nil, invalid(e, errcode.ValueType, "arithmetic is not exact above 2^53: write the integer itself")
 		}
 		if x.hidesDigits() {
@@ -220,11 +221,11 @@ func (env *Env) convertsText(x *Expr) bool {
 
 // convertText casts a text that is not constant to TIMESTAMP or FLOAT. For the other numeric types it
 // returns x, and compare converts each value.
-func (env *Env) convertText(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
+func (env *Env) convertText(e sql.Expr, x *Expr, other col.Type) (*Expr, error) {
 	switch {
 	case !env.convertsText(x):
 		return nil, invalid(e, errcode.ValueType, "%s is not implicitly converted to %s here", x.Column.Type, other)
-	case other == sql.TypeTimestamp || other == sql.TypeFloat:
+	case other == col.TypeTimestamp || other == col.TypeFloat:
 		return env.cast(x, fixedType(other)), nil
 	}
 	return x, nil
@@ -233,13 +234,13 @@ func (env *Env) convertText(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) 
 // Compare returns -1 if a < b, 0 if a = b, and 1 if a > b. NaN is less than every other number. The
 // values must both be text or both be non-text, and the caller handles NULL. Two integers are
 // compared exactly, because a float64 cannot represent every BIGINT.
-func Compare(a, b sql.Value) int {
+func Compare(a, b col.Value) int {
 	switch {
-	case a.Type == sql.TypeJSON && b.Type == sql.TypeJSON:
+	case a.Type == col.TypeJSON && b.Type == col.TypeJSON:
 		return compareJSON(a.Text, b.Text)
-	case a.Type.Storage() == sql.StoreBytes:
+	case a.Type.Storage() == col.StoreBytes:
 		return strings.Compare(a.Text, b.Text)
-	case a.Type.Storage() == sql.StoreInts && b.Type.Storage() == sql.StoreInts:
+	case a.Type.Storage() == col.StoreInts && b.Type.Storage() == col.StoreInts:
 		return compareInts(a, b)
 	}
 	x, _ := Number(a)
@@ -249,8 +250,8 @@ func Compare(a, b sql.Value) int {
 
 // compareInts compares signed or unsigned integers. A BIGINT UNSIGNED of 2^63 or more is stored as
 // a negative int64. Such large values exceed all others, and keep their order among themselves.
-func compareInts(a, b sql.Value) int {
-	largeA, largeB := a.Type == sql.TypeUBigInt && a.Int < 0, b.Type == sql.TypeUBigInt && b.Int < 0
+func compareInts(a, b col.Value) int {
+	largeA, largeB := a.Type == col.TypeUBigInt && a.Int < 0, b.Type == col.TypeUBigInt && b.Int < 0
 	switch {
 	case largeA == largeB:
 		return cmp.Compare(a.Int, b.Int)

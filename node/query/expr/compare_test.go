@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -26,7 +27,7 @@ func TestFloatComparesAsItIsInserted(t *testing.T) {
 		near := written(f)
 		for _, literal := range []float64{near, math.Nextafter(near, 1e300), math.Nextafter(near, -1e300), float64(f), written(math.Nextafter32(f, 1)), near * 1.5, 2.4, 0.1, 1e300} {
 			want := cmp.Compare(f, float32(literal))
-			v, err := sql.TimeContext{}.Comparand(&sql.Literal{Value: double(literal)}, sql.TypeFloat, sql.Millisecond)
+			v, err := sql.TimeContext{}.Comparand(&sql.Literal{Value: double(literal)}, col.TypeFloat, col.Millisecond)
 			if got := cmp.Compare(float64(f), v.Float); got != want || err != nil {
 				t.Errorf("FLOAT %v and %v: got %d, want %d", f, literal, got, want)
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -15,7 +16,7 @@ import (
 // Env holds the settings of one statement.
 type Env struct {
 	Time      sql.TimeContext
-	Precision sql.Precision
+	Precision col.Precision
 	User      string // result of CURRENT_USER()
 	Database  string // result of DATABASE(); empty means NULL
 	// Cancelled, if set, reports whether the query was cancelled. It may first let other queries run.
@@ -42,7 +43,7 @@ func (env *Env) Err() error {
 // Scope maps expressions to the columns of a Batch. It is offered every node except literals and
 // durations, from the top down. A negative index means that the node is not a column, and must be
 // computed. A nil Scope has no columns.
-type Scope func(e sql.Expr) (index int, column sql.Column, err error)
+type Scope func(e sql.Expr) (index int, column col.Column, err error)
 
 // Compile compiles e in time linear in its length, and folds constants.
 func (env *Env) Compile(e sql.Expr, s Scope) (*Expr, error) {

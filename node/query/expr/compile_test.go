@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -83,10 +84,10 @@ func evaluate(t *testing.T, s string) (string, error) {
 // well returns the table of ExampleSetup, with more columns for the other types.
 func well() *Batch {
 	b := &Batch{Rows: 6}
-	add := func(name string, t sql.Type, values string) {
-		v := sql.Values{Column: sql.Column{Name: name, Type: t, Length: cmp.Or(t.Width(), 8)}}
+	add := func(name string, t col.Type, values string) {
+		v := col.Values{Column: col.Column{Name: name, Type: t, Length: cmp.Or(t.Width(), 8)}}
 		for _, s := range strings.Fields(values) {
-			value := sql.Value{Type: t, Text: s}
+			value := col.Value{Type: t, Text: s}
 			if !isBytes(t) {
 				value = Convert(testEnv(), text(s), v.Column)
 			}
@@ -94,29 +95,29 @@ func well() *Batch {
 		}
 		b.Columns = append(b.Columns, v)
 	}
-	add("ts", sql.TypeTimestamp, "1772344800000 1772344810000 1772344820000 1772344840000 1772344860000 1772344890000")
-	add("depth", sql.TypeDouble, "12.5 12 - 11 10 13")
-	add("litres", sql.TypeInt, "40 - 44 30 52 52")
-	add("mark", sql.TypeVarchar, "full full low low low -")
-	add("f", sql.TypeFloat, "2.4 2.7 -0.0 0 - -0.29")
-	add("u", sql.TypeUBigInt, "18446744073709551615 18446744073709551614 0 1 - 9223372036854775808")
-	add("big", sql.TypeBigInt, "-9223372036854775808 -9223372036854775807 9223372036854775807 -1 0 -")
-	add("n", sql.TypeNChar, "水位 Tür a a\x00 - ab")
-	add("j", sql.TypeJSON, `{"k":2} {"k":2.0} {"k":"x"} {"k":true} {"k":9007199254740993} -`)
+	add("ts", col.TypeTimestamp, "1772344800000 1772344810000 1772344820000 1772344840000 1772344860000 1772344890000")
+	add("depth", col.TypeDouble, "12.5 12 - 11 10 13")
+	add("litres", col.TypeInt, "40 - 44 30 52 52")
+	add("mark", col.TypeVarchar, "full full low low low -")
+	add("f", col.TypeFloat, "2.4 2.7 -0.0 0 - -0.29")
+	add("u", col.TypeUBigInt, "18446744073709551615 18446744073709551614 0 1 - 9223372036854775808")
+	add("big", col.TypeBigInt, "-9223372036854775808 -9223372036854775807 9223372036854775807 -1 0 -")
+	add("n", col.TypeNChar, "水位 Tür a a\x00 - ab")
+	add("j", col.TypeJSON, `{"k":2} {"k":2.0} {"k":"x"} {"k":true} {"k":9007199254740993} -`)
 	return b
 }
 
-func (b *Batch) scope(e sql.Expr) (int, sql.Column, error) {
+func (b *Batch) scope(e sql.Expr) (int, col.Column, error) {
 	for i, v := range b.Columns {
 		if r, ok := e.(*sql.Ref); ok && r.Name == v.Name {
 			return i, v.Column, nil
 		}
 	}
-	return -1, sql.Column{}, nil
+	return -1, col.Column{}, nil
 }
 
 // eval evaluates the printed form of each expression, as a remote vnode would.
-func (b *Batch) eval(list ...sql.Expr) (columns []sql.Values) {
+func (b *Batch) eval(list ...sql.Expr) (columns []col.Values) {
 	for _, e := range list {
 		columns = append(columns, *must(testEnv().Compile(parse(e.String()), b.scope)).Eval(b))
 	}
@@ -124,7 +125,7 @@ func (b *Batch) eval(list ...sql.Expr) (columns []sql.Values) {
 }
 
 // run computes a scalar expression, an aggregate or a series over b.
-func (b *Batch) run(e sql.Expr) (*sql.Values, error) {
+func (b *Batch) run(e sql.Expr) (*col.Values, error) {
 	kind := KindScalar
 	c, ok := e.(*sql.Call)
 	if ok && Lookup(c.Name) != nil {
@@ -142,7 +143,7 @@ func (b *Batch) run(e sql.Expr) (*sql.Values, error) {
 		if err != nil {
 			return nil, err
 		}
-		all, kept, keep := &sql.Values{Column: s.Column}, &sql.Values{Column: s.Column}, make([]bool, b.Rows)
+		all, kept, keep := &col.Values{Column: s.Column}, &col.Values{Column: s.Column}, make([]bool, b.Rows)
 		err = s.Apply(all, keep, b.Columns[0].Ints, &b.eval(s.Arg)[0], 0, b.Rows)
 		for i := range keep {
 			if keep[i] {
@@ -162,7 +163,7 @@ func (b *Batch) run(e sql.Expr) (*sql.Values, error) {
 }
 
 // show prints values, with floats rounded to hide differences between processors.
-func show(v *sql.Values, err error) string {
+func show(v *col.Values, err error) string {
 	if e, ok := errors.AsType[*sql.Error](err); ok {
 		return fmt.Sprintf("error %#x", uint16(e.Code))
 	}
@@ -178,15 +179,15 @@ func show(v *sql.Values, err error) string {
 }
 
 // summarize returns the summary of rows [from, to).
-func summarize(v *sql.Values, from, to int) *scan.ColumnSummary {
+func summarize(v *col.Values, from, to int) *scan.ColumnSummary {
 	s := &scan.ColumnSummary{}
-	var values []sql.Value
+	var values []col.Value
 	for i := from; i < to; i++ {
 		if x := v.Value(i); !x.IsNull() {
 			values, s.Sum.Int, s.Sum.Float = append(values, x), s.Sum.Int+x.Int, s.Sum.Float+x.Float
 		}
 	}
-	scalar := func(x sql.Value) block.Scalar { return block.Scalar{Int: x.Int, Float: x.Float, Text: x.Text} }
+	scalar := func(x col.Value) block.Scalar { return block.Scalar{Int: x.Int, Float: x.Float, Text: x.Text} }
 	if s.Nulls, s.HasValues = to-from-len(values), len(values) > 0; s.HasValues {
 		s.Min, s.Max = scalar(slices.MinFunc(values, Compare)), scalar(slices.MaxFunc(values, Compare))
 		s.First, s.Last = scalar(values[0]), scalar(values[len(values)-1])
@@ -272,7 +273,7 @@ func TestConditionalsOfColumns(t *testing.T) {
 
 func TestCastOfColumnsAgreesWithConvert(t *testing.T) {
 	b := well()
-	special := sql.Values{Column: doubleType, Floats: []float64{math.NaN(), math.Inf(1), -1e30, 1 << 63, -300.7, 70000.5}}
+	special := col.Values{Column: doubleType, Floats: []float64{math.NaN(), math.Inf(1), -1e30, 1 << 63, -300.7, 70000.5}}
 	special.Name = "special"
 	b.Columns = append(b.Columns, special)
 	for _, v := range b.Columns {
@@ -288,9 +289,9 @@ func TestCastOfColumnsAgreesWithConvert(t *testing.T) {
 }
 
 func TestInAfterAnEqualRow(t *testing.T) {
-	v := sql.Values{Column: bigintType, Ints: []int64{0, 0, 0, 5, 5, 0}, Nulls: sql.Bitmap{0b100001}}
+	v := col.Values{Column: bigintType, Ints: []int64{0, 0, 0, 5, 5, 0}, Nulls: col.Bitmap{0b100001}}
 	v.Name = "n"
-	b := &Batch{Columns: []sql.Values{v}, Rows: v.Len()}
+	b := &Batch{Columns: []col.Values{v}, Rows: v.Len()}
 	if got, want := show(b.run(parse("n IN (0, 7)"))), "NULL true true false false NULL"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -4,11 +4,11 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file evaluates an expression of one text column, such as UPPER(note) LIKE 'SEAL%', once for
-// each dictionary code instead of once for each row (see sql.Values.Codes). A tag has a single code.
+// each dictionary code instead of once for each row (see col.Values.Codes). A tag has a single code.
 
 // dependency identifies the inputs of an expression. A positive dependency is one text
 // column, whose index is one less.
@@ -19,7 +19,7 @@ const (
 	onRow     dependency = -1 // several columns, a column of another type, or RAND
 )
 
-func dependencyOn(index int, column sql.Column) dependency {
+func dependencyOn(index int, column col.Column) dependency {
 	if isBytes(column.Type) {
 		return dependency(index + 1)
 	}
@@ -48,10 +48,10 @@ func (env *Env) perCode(x *Expr, index int) *Expr {
 	if x.isConstant || x.isInput || x.unrounded != nil { // the exact values would be those of the dictionary
 		return x
 	}
-	var dictionary, out *sql.Values
+	var dictionary, out *col.Values
 	coded := *x
 	coded.rowBytes += bufferBytes(x.Column)
-	coded.eval = func(b *Batch) *sql.Values {
+	coded.eval = func(b *Batch) *col.Values {
 		if b.only != nil || b.Rows < minCodedRows || !b.Columns[index].HasCodes() {
 			return x.Eval(b)
 		}
@@ -74,7 +74,7 @@ func (env *Env) perCode(x *Expr, index int) *Expr {
 
 // loadDictionary sets row i of dst to the value that has code i in v, or to an arbitrary one if there is
 // none. It returns false instead if dst would be as long as v.
-func loadDictionary(dst, v *sql.Values) bool {
+func loadDictionary(dst, v *col.Values) bool {
 	var rows [1 + math.MaxUint8]int32
 	n := 0
 	for row, code := range v.Codes {

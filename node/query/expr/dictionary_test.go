@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // codedWell returns random rows of well, with and without codes. Equal texts may have different codes.
@@ -18,7 +18,7 @@ func codedWell(rows int) (coded, plain *Batch) {
 		for i := range codes {
 			codes[i] = uint8(random.IntN(v.Len()))
 		}
-		column := sql.Values{Column: v.Column}
+		column := col.Values{Column: v.Column}
 		Gather(&column, &v, codes)
 		plain.Columns = append(plain.Columns, column)
 		if isBytes(v.Type) {
@@ -53,7 +53,7 @@ func TestTextIsEvaluatedOnceForEachCode(t *testing.T) {
 	coded, plain := codedWell(200)
 	env, calls := testEnv(), 0
 	mark := must(env.Compile(parse("mark"), coded.scope))
-	upper := env.strict(mark.Column, []*Expr{mark}, func(v []sql.Value) sql.Value {
+	upper := env.strict(mark.Column, []*Expr{mark}, func(v []col.Value) col.Value {
 		calls++
 		return text(strings.ToUpper(v[0].Text))
 	})

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements the exact aggregates of a distribution: PERCENTILE and HISTOGRAM.
@@ -49,19 +49,19 @@ func bindPercentile(c *call, a *Aggregate) error {
 	if len(percents) > 1 {
 		a.Column = varcharType(len(percents) * (maxNumberChars + len(", ")))
 	}
-	a.State = []sql.Column{{Type: sql.TypeVarBinary, Length: floatBytes}}
+	a.State = []col.Column{{Type: col.TypeVarBinary, Length: floatBytes}}
 	a.create = func() Accumulator { return &percentiles{percents: percents, env: c.Env} }
 	return nil
 }
 
-func (a *percentiles) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *percentiles) Add(_ []int64, args []col.Values, runs []Run) error {
 	for r := range denseRuns(runs, args[0].Nulls) {
 		copyAsFloats(alloc.Extend(a.memory, &a.groups[r.Group], int(r.To-r.From)), &args[0], int(r.From))
 	}
 	return nil
 }
 
-func (a *percentiles) AppendState(dst []sql.Values) {
+func (a *percentiles) AppendState(dst []col.Values) {
 	var b []byte
 	for _, values := range a.groups {
 		b = alloc.Grow(a.memory, b[:0], floatBytes*len(values))
@@ -72,7 +72,7 @@ func (a *percentiles) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *percentiles) Merge(state []sql.Values, runs []Run) {
+func (a *percentiles) Merge(state []col.Values, runs []Run) {
 	for group, row := range eachRow(runs, nil) {
 		b := state[0].Bytes(row)
 		added := alloc.Extend(a.memory, &a.groups[group], len(b)/floatBytes)
@@ -82,7 +82,7 @@ func (a *percentiles) Merge(state []sql.Values, runs []Run) {
 	}
 }
 
-func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
+func (a *percentiles) AppendResult(dst *col.Values, group int32) error {
 	values := a.groups[group]
 	at := func(percent *Expr) float64 {
 		index, fraction := math.Modf(asFloat(percent.value) * float64(len(values)-1) / 100)
@@ -218,7 +218,7 @@ func binBounds(binType string, description []byte) (bounds []float64, err error)
 	return bounds, nil
 }
 
-func (a *histogram) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *histogram) Add(_ []int64, args []col.Values, runs []Run) error {
 	for group, i := range eachRow(runs, nil) {
 		total := &a.groups[group]
 		total.valid = true
@@ -235,7 +235,7 @@ func (a *histogram) Add(_ []int64, args []sql.Values, runs []Run) error {
 // infinities spells infinite bounds as TDengine does.
 var infinities = strings.NewReplacer("+Inf", "inf", "-Inf", "-inf")
 
-func (a *histogram) AppendResult(dst *sql.Values, group int32) error {
+func (a *histogram) AppendResult(dst *col.Values, group int32) error {
 	total := a.groups[group]
 	if !total.valid {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -13,7 +14,7 @@ import (
 // stored values, so all vgroups decide alike.
 
 // isLarge reports whether v is a number that a DOUBLE may not distinguish from the next integer.
-func isLarge(v sql.Value) bool {
+func isLarge(v col.Value) bool {
 	f, _ := Number(v)
 	return math.Abs(f) >= 1<<53
 }
@@ -21,10 +22,10 @@ func isLarge(v sql.Value) bool {
 // mayRound reports whether x may hold a large integer.
 func (x *Expr) mayRound() bool {
 	switch x.Column.Type {
-	case sql.TypeBigInt, sql.TypeUBigInt, sql.TypeTimestamp:
+	case col.TypeBigInt, col.TypeUBigInt, col.TypeTimestamp:
 		return !x.isConstant || isLarge(x.value)
 	}
-	return x.Column.Type == sql.TypeJSON
+	return x.Column.Type == col.TypeJSON
 }
 
 func inexactError(e sql.Expr) error {
@@ -101,7 +102,7 @@ func comparesRounded(x, y *Expr) bool {
 	case !isFloat(x.Column.Type):
 		return false
 	case x.isConstant: // convertOperand has handled the other types
-		return y.Column.Type == sql.TypeJSON && isLarge(x.value)
+		return y.Column.Type == col.TypeJSON && isLarge(x.value)
 	case y.isConstant: // INSERT rounded a stored float in the same way
 		return !x.isInput && isLarge(y.value)
 	}
@@ -110,16 +111,16 @@ func comparesRounded(x, y *Expr) bool {
 
 // Alternative is one source of a value: a branch of CASE, or a column of one query of a UNION.
 type Alternative struct {
-	Type     sql.Type
-	Constant sql.Value // NULL unless the value is known
+	Type     col.Type
+	Constant col.Value // NULL unless the value is known
 }
 
 // fits reports whether t, which is BIGINT UNSIGNED or FLOAT, holds every value of a exactly.
-func (a Alternative) fits(t sql.Type) bool {
+func (a Alternative) fits(t col.Type) bool {
 	switch v := a.Constant; {
-	case a.Type == t, a.Type == sql.TypeNull:
+	case a.Type == t, a.Type == col.TypeNull:
 		return true
-	case t == sql.TypeUBigInt:
+	case t == col.TypeUBigInt:
 		isNatural := v.Type.Integer() && v.Int >= 0
 		return isNatural || isUnsigned(a.Type)
 	default:
@@ -129,30 +130,30 @@ func (a Alternative) fits(t sql.Type) bool {
 
 // NarrowType refines common, the CommonType of the alternatives: a constant that fits does not turn
 // a BIGINT UNSIGNED or a FLOAT into a DOUBLE.
-func NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
-	i := slices.IndexFunc(alternatives, func(a Alternative) bool { return a.Type == sql.TypeUBigInt || a.Type == sql.TypeFloat })
-	if i < 0 || common.Type != sql.TypeDouble {
+func NarrowType(common col.Column, alternatives []Alternative) col.Column {
+	i := slices.IndexFunc(alternatives, func(a Alternative) bool { return a.Type == col.TypeUBigInt || a.Type == col.TypeFloat })
+	if i < 0 || common.Type != col.TypeDouble {
 		return common
 	}
 	t := alternatives[i].Type
 	if slices.ContainsFunc(alternatives, func(a Alternative) bool { return !a.fits(t) }) {
 		return common
 	}
-	return sql.Column{Name: common.Name, Type: t, Length: t.Width()}
+	return col.Column{Name: common.Name, Type: t, Length: t.Width()}
 }
 
 // ExactInteger returns the value of e if it is a literal of a whole number, such as 9007199254740993.0,
 // and the type to is stored as an integer. A conversion by way of DOUBLE would lose the last digits.
-func ExactInteger(e sql.Expr, to sql.Type) (sql.Value, bool) {
+func ExactInteger(e sql.Expr, to col.Type) (col.Value, bool) {
 	l, ok := e.(*sql.Literal)
-	if !ok || to.Storage() != sql.StoreInts || !isFloat(l.Value.Type) {
-		return sql.Value{}, false
+	if !ok || to.Storage() != col.StoreInts || !isFloat(l.Value.Type) {
+		return col.Value{}, false
 	}
 	return wholeNumber(l)
 }
 
 // wholeNumber reads the digits of a number, which may be quoted, as a 64-bit integer if it is one.
-func wholeNumber(l *sql.Literal) (sql.Value, bool) {
-	v, err := sql.TimeContext{}.Comparand(l, sql.TypeBigInt, 0) // the precision applies only to times
+func wholeNumber(l *sql.Literal) (col.Value, bool) {
+	v, err := sql.TimeContext{}.Comparand(l, col.TypeBigInt, 0) // the precision applies only to times
 	return v, err == nil && v.Type.Integer()
 }

@@ -7,7 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
@@ -16,17 +16,17 @@ import (
 
 // Batch is the input of an expression. It may have rows without columns.
 type Batch struct {
-	Columns []sql.Values
+	Columns []col.Values
 	Rows    int
 
-	only *sql.Values // if set, it stands for every column; see perCode
+	only *col.Values // if set, it stands for every column; see perCode
 }
 
 // Expr is a compiled scalar expression.
 type Expr struct {
-	Column sql.Column // the type of the result; Length bounds a text
+	Column col.Column // the type of the result; Length bounds a text
 
-	eval       func(*Batch) *sql.Values
+	eval       func(*Batch) *col.Values
 	rowBytes   int
 	mayMatch   blockFilter    // nil if block summaries cannot decide the condition
 	times      *timeCondition // nil unless the condition compares a timestamp column with constants
@@ -34,7 +34,7 @@ type Expr struct {
 	unrounded  *[]int128      // the exact values of the last evaluation, if exactArithmetic computes them
 
 	isConstant bool
-	value      sql.Value // if isConstant
+	value      col.Value // if isConstant
 	isInput    bool
 	index      int // in Batch.Columns, if isInput
 }
@@ -47,7 +47,7 @@ type summaries = func(index int) *scan.ColumnSummary
 
 // Eval returns one value for each row of b. The result is read-only, may be a column of b, and is
 // valid until the next evaluation.
-func (x *Expr) Eval(b *Batch) *sql.Values { return x.eval(b) }
+func (x *Expr) Eval(b *Batch) *col.Values { return x.eval(b) }
 
 // Matches returns the rows of b for which x is true. x must come from CompileCondition. The result
 // reuses buffer, which should have room for all rows.
@@ -65,7 +65,7 @@ func (x *Expr) Matches(b *Batch, buffer []int32) []int32 {
 }
 
 // Constant returns the value of x, if x was folded into a constant.
-func (x *Expr) Constant() (sql.Value, bool) { return x.value, x.isConstant }
+func (x *Expr) Constant() (col.Value, bool) { return x.value, x.isConstant }
 
 // RowBytes returns the size of the buffers of x for each row, from which the caller chooses a batch size.
 func (x *Expr) RowBytes() int { return x.rowBytes }
@@ -80,7 +80,7 @@ func (x *Expr) MayMatch(columns func(index int) *scan.ColumnSummary, rows int) b
 }
 
 // bufferBytes returns the bytes per row of a buffer, whose capacity may be twice its length.
-func bufferBytes(c sql.Column) int { return 2 * Width(c) }
+func bufferBytes(c col.Column) int { return 2 * Width(c) }
 
 // Go allocates closures and stack frames itself, and does not tell their size.
 const (
@@ -95,13 +95,13 @@ func (env *Env) newExpr(x Expr) *Expr {
 }
 
 // newBuffer allocates the buffer for the result of a node.
-func (env *Env) newBuffer(column sql.Column) *sql.Values {
-	return alloc.New(env.Memory, sql.Values{Column: column, Memory: env.Memory})
+func (env *Env) newBuffer(column col.Column) *col.Values {
+	return alloc.New(env.Memory, col.Values{Column: column, Memory: env.Memory})
 }
 
 // input returns the node that reads a column of the batch.
-func (env *Env) input(index int, column sql.Column) *Expr {
-	return env.newExpr(Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *sql.Values {
+func (env *Env) input(index int, column col.Column) *Expr {
+	return env.newExpr(Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *col.Values {
 		if b.only != nil {
 			return b.only
 		}
@@ -110,9 +110,9 @@ func (env *Env) input(index int, column sql.Column) *Expr {
 }
 
 // constant returns the node for v, which is NULL or has the type of column.
-func (env *Env) constant(v sql.Value, column sql.Column) *Expr {
-	var out *sql.Values // most constants are never evaluated
-	return env.newExpr(Expr{Column: column, isConstant: true, value: v, rowBytes: bufferBytes(column), eval: func(b *Batch) *sql.Values {
+func (env *Env) constant(v col.Value, column col.Column) *Expr {
+	var out *col.Values // most constants are never evaluated
+	return env.newExpr(Expr{Column: column, isConstant: true, value: v, rowBytes: bufferBytes(column), eval: func(b *Batch) *col.Values {
 		if out == nil {
 			out = env.newBuffer(column)
 		}
@@ -125,15 +125,15 @@ func (env *Env) constant(v sql.Value, column sql.Column) *Expr {
 }
 
 // literal returns a constant with the type and length of v.
-func (env *Env) literal(v sql.Value) *Expr {
-	return env.constant(v, sql.Column{Type: v.Type, Length: cmp.Or(v.Type.Width(), len(v.Text))})
+func (env *Env) literal(v col.Value) *Expr {
+	return env.constant(v, col.Column{Type: v.Type, Length: cmp.Or(v.Type.Width(), len(v.Text))})
 }
 
 // null returns a NULL of the given type.
-func (env *Env) null(column sql.Column) *Expr { return env.constant(sql.Value{}, column) }
+func (env *Env) null(column col.Column) *Expr { return env.constant(col.Value{}, column) }
 
 // kernel computes one value for each row of b into out, which is empty.
-type kernel func(out *sql.Values, b *Batch)
+type kernel func(out *col.Values, b *Batch)
 
 // maxFoldedBytes bounds a text that constant folding keeps. A longer one is computed during
 // evaluation, because the planner compiles many expressions that it never evaluates.
@@ -141,7 +141,7 @@ const maxFoldedBytes = 1024
 
 // node returns the node that runs k, which evaluates args. If there are arguments and all are
 // constant, the result is folded into a constant.
-func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
+func (env *Env) node(column col.Column, args []*Expr, k kernel) *Expr {
 	rowBytes, foldable := bufferBytes(column), len(args) > 0
 	floatBound := 0.0
 	for _, arg := range args {
@@ -150,13 +150,13 @@ func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 		foldable = foldable && arg.isConstant
 	}
 	if foldable {
-		folded := sql.Values{Column: column}
+		folded := col.Values{Column: column}
 		if k(&folded, &Batch{Rows: 1}); len(folded.Data) <= maxFoldedBytes {
 			return env.constant(folded.Value(0), column)
 		}
 	}
 	out := env.newBuffer(column)
-	return env.newExpr(Expr{Column: column, rowBytes: rowBytes, floatBound: floatBound, eval: func(b *Batch) *sql.Values {
+	return env.newExpr(Expr{Column: column, rowBytes: rowBytes, floatBound: floatBound, eval: func(b *Batch) *col.Values {
 		out.Reset()
 		if env.isCancelled() {
 			out.AppendNulls(b.Rows)
@@ -169,17 +169,17 @@ func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 
 // valueFunc computes the result for one row from the values of the arguments. Their texts are valid
 // only during the call, but the result may refer to them.
-type valueFunc func(v []sql.Value) sql.Value
+type valueFunc func(v []col.Value) col.Value
 
 // bytesPerCancelCheck is the amount of text that a node processes between cancellation checks.
 const bytesPerCancelCheck = 4096
 
 // perValue returns a node that calls f for each row. It serves the operations that have no kernel
 // of their own. A text that exceeds the length of column becomes NULL.
-func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
-	columns, row := alloc.Make[*sql.Values](env.Memory, len(args)), alloc.Make[sql.Value](env.Memory, len(args))
+func (env *Env) perValue(column col.Column, args []*Expr, f valueFunc) *Expr {
+	columns, row := alloc.Make[*col.Values](env.Memory, len(args)), alloc.Make[col.Value](env.Memory, len(args))
 	limit := textBytes(column)
-	return env.node(column, args, func(out *sql.Values, b *Batch) {
+	return env.node(column, args, func(out *col.Values, b *Batch) {
 		for j, arg := range args {
 			row[j] = arg.value
 			if !arg.isConstant {
@@ -205,7 +205,7 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 			result := f(row)
 			work += len(result.Text)
 			if len(result.Text) > limit {
-				result = sql.Value{}
+				result = col.Value{}
 			}
 			out.AppendValue(result)
 		}
@@ -217,25 +217,25 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 }
 
 // borrow is like v.Value, but does not copy a text. The result is valid until v changes.
-func borrow(v *sql.Values, row int) sql.Value {
+func borrow(v *col.Values, row int) col.Value {
 	if !isBytes(v.Type) || v.Nulls.Get(row) {
 		return v.Value(row)
 	}
-	return sql.Value{Type: v.Type, Text: borrowText(v, row)}
+	return col.Value{Type: v.Type, Text: borrowText(v, row)}
 }
 
 // borrowText is like borrow, for a column of texts. It does not tell NULL from a text.
-func borrowText(v *sql.Values, row int) string {
+func borrowText(v *col.Values, row int) string {
 	b := v.Bytes(row)
 	return unsafe.String(unsafe.SliceData(b), len(b))
 }
 
 // strict is like perValue, but yields NULL without calling f if an argument is NULL.
-func (env *Env) strict(column sql.Column, args []*Expr, f valueFunc) *Expr {
-	return env.perValue(column, args, func(v []sql.Value) sql.Value {
+func (env *Env) strict(column col.Column, args []*Expr, f valueFunc) *Expr {
+	return env.perValue(column, args, func(v []col.Value) col.Value {
 		for i := range v {
-			if v[i].Type == sql.TypeNull {
-				return sql.Value{}
+			if v[i].Type == col.TypeNull {
+				return col.Value{}
 			}
 		}
 		return f(v)
@@ -248,12 +248,12 @@ func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error
 	if x.isConstant || x.isInput || x.timeSet() != nil { // these need no more than a few nodes
 		return build(x)
 	}
-	var current *sql.Values
+	var current *col.Values
 	body, err := build(env.newExpr(Expr{
 		Column:     x.Column,
 		floatBound: x.floatBound,
 		unrounded:  x.unrounded,
-		eval:       func(*Batch) *sql.Values { return current },
+		eval:       func(*Batch) *col.Values { return current },
 	}))
 	if err != nil {
 		return nil, err
@@ -263,7 +263,7 @@ func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error
 		unrounded:  body.unrounded,
 		rowBytes:   x.rowBytes + body.rowBytes,
 		floatBound: body.bound(),
-		eval: func(b *Batch) *sql.Values {
+		eval: func(b *Batch) *col.Values {
 			current = x.Eval(b)
 			return body.Eval(b)
 		},
@@ -271,7 +271,7 @@ func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error
 }
 
 // copyNulls sets out, which has a fixed-size type, to NULL in the rows where an argument is NULL.
-func copyNulls(out *sql.Values, args ...*sql.Values) {
+func copyNulls(out *col.Values, args ...*col.Values) {
 	for _, arg := range args {
 		for i, word := range arg.Nulls {
 			for ; word != 0; word &= word - 1 {
@@ -282,7 +282,7 @@ func copyNulls(out *sql.Values, args ...*sql.Values) {
 }
 
 // setNull replaces a value of a fixed-size type by NULL. Like AppendNull, it stores a zero.
-func setNull(out *sql.Values, row int) {
+func setNull(out *col.Values, row int) {
 	out.SetNull(row)
 	if len(out.Ints) > 0 {
 		out.Ints[row] = 0

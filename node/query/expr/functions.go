@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -164,7 +165,7 @@ var sections = []struct {
 			Description: "The SHA-1 digest, in hexadecimal.", Example: "SELECT SHA1('abc')"},
 		{Name: "sha2", params: params{bytesS, integerClass.named("bits").oneOf("224 256 384 512")}, scalar: compileSHA2,
 			Description: "The SHA-2 digest, in hexadecimal.", Example: "SELECT SHA2('abc', 224)"},
-		{Name: "crc32", params: params{anyX}, scalar: returns(fixedType(sql.TypeUInt), checksum),
+		{Name: "crc32", params: params{anyX}, scalar: returns(fixedType(col.TypeUInt), checksum),
 			Description: "The CRC-32 (IEEE) of x as a text.", Example: "SELECT CRC32('123456789')"},
 		{Name: "to_base64", params: params{bytesS}, scalar: compileToBase64,
 			Description: "Encodes s as Base64.", Example: "SELECT TO_BASE64(mark) FROM well"},
@@ -250,7 +251,7 @@ var sections = []struct {
 			Description: "The name of the user.", Example: "SELECT CURRENT_USER()"},
 		{Name: "server_version", Aliases: []string{"client_version"}, scalar: always(text(ServerVersion)),
 			Description: "The version of TDengine that the server is compatible with.", Example: "SELECT SERVER_VERSION()"},
-		{Name: "server_status", scalar: always(sql.Value{Type: sql.TypeInt, Int: 1}),
+		{Name: "server_status", scalar: always(col.Value{Type: col.TypeInt, Int: 1}),
 			Description: "Always 1.", Example: "SELECT SERVER_STATUS()"},
 	}},
 	{"Aggregate functions", []*Function{

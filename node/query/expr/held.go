@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -20,7 +21,7 @@ import (
 
 // HoldLimit returns how long a call of a held function holds a value, in the unit of p. The result is not positive
 // if the call's second argument is missing or invalid.
-func HoldLimit(c *sql.Call, p sql.Precision) int64 {
+func HoldLimit(c *sql.Call, p col.Precision) int64 {
 	var d sql.Duration
 	if len(c.Args) > 1 {
 		d, _ = c.Args[1].(sql.Duration)
@@ -39,10 +40,10 @@ type Held struct {
 var NotHeld = Held{Until: math.MinInt64}
 
 // HeldFrom returns a number or a boolean of the time ts, which is held for at most limit.
-func HeldFrom(v sql.Value, ts, limit int64) Held { return Held{asFloat(v), lapse(ts, limit)} }
+func HeldFrom(v col.Value, ts, limit int64) Held { return Held{asFloat(v), lapse(ts, limit)} }
 
 // HeldValue returns a number or a boolean as HELD_AVG reads it.
-func HeldValue(v sql.Value) float64 { return asFloat(v) }
+func HeldValue(v col.Value) float64 { return asFloat(v) }
 
 func lapse(ts, limit int64) int64 { return min(ts, math.MaxInt64-limit) + limit }
 
@@ -51,7 +52,7 @@ func (h Held) isTrueAt(ts int64) bool { return ts < h.Until && h.Value != 0 }
 // Sample is a value of a table. The zero Sample, whose value is NULL, means that there is none.
 type Sample struct {
 	Time  int64 // for an expression of several columns, the time of the oldest value
-	Value sql.Value
+	Value col.Value
 }
 
 // Holder is implemented by the accumulators of the functions with Function.Holds. After all rows have been added,
@@ -98,7 +99,7 @@ func curveAt(ts int64, value Held) stepCurve {
 }
 
 // curveState lists the columns of a partial state. Each figure needs only some of the first.
-var curveState = []sql.Column{timestampType, timestampType, doubleType, doubleType, doubleType, boolType, timestampType, timestampType}
+var curveState = []col.Column{timestampType, timestampType, doubleType, doubleType, doubleType, boolType, timestampType, timestampType}
 
 func (f figure) stateColumns() int {
 	switch f {
@@ -258,7 +259,7 @@ func (a *heldCurves) join(s, later *stepCurve) {
 	s.last, s.held = later.last, later.held
 }
 
-func (a *heldCurves) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *heldCurves) Add(times []int64, args []col.Values, runs []Run) error {
 	x, since := &args[0], times
 	if a.input == HeldColumns {
 		since = args[1].Ints
@@ -277,7 +278,7 @@ func (a *heldCurves) Add(times []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *heldCurves) AppendState(dst []sql.Values) {
+func (a *heldCurves) AppendState(dst []col.Values) {
 	for i := range a.groups {
 		s := &a.groups[i]
 		appendIf(&dst[0], s.valid, timestamp(s.first))
@@ -295,7 +296,7 @@ func (a *heldCurves) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *heldCurves) Merge(state []sql.Values, runs []Run) {
+func (a *heldCurves) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, state[0].Nulls) {
 		s := stepCurve{valid: true, first: state[0].Ints[i], last: state[1].Ints[i], result: state[3].Floats[i], known: state[4].Floats[i]}
 		s.held = a.hold(state[2].Floats[i], state[2].Nulls.Get(i), s.last)
@@ -332,9 +333,9 @@ func (a *heldCurves) Hold(group int32, from, to int64) {
 	*s = window
 }
 
-func (a *heldCurves) AppendResult(dst *sql.Values, group int32) error {
+func (a *heldCurves) AppendResult(dst *col.Values, group int32) error {
 	s := &a.groups[group]
-	var result sql.Value
+	var result col.Value
 	switch {
 	case a.figure == figureStarts:
 		result = integer(int64(s.result))

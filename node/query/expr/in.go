@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -13,7 +14,7 @@ import (
 // compileIn compiles x [NOT] IN (list). Constant items go into a hash set, because a list may have
 // hundreds of thousands of items. Every other item becomes "OR x = item".
 func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
-	if x.Column.Type == sql.TypeJSON {
+	if x.Column.Type == col.TypeJSON {
 		return nil, sql.Unsupported("IN with a key of a JSON tag")
 	}
 
@@ -70,7 +71,7 @@ func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 	if x.isNull() {
 		return env.null(boolType)
 	}
-	result := env.node(boolType, []*Expr{x}, func(out *sql.Values, b *Batch) {
+	result := env.node(boolType, []*Expr{x}, func(out *col.Values, b *Batch) {
 		v, found := x.Eval(b), false
 		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			repeats := i > 0 && len(v.Ints) > 0 && v.Ints[i] == v.Ints[i-1] && !v.Nulls.Get(i-1)
@@ -85,7 +86,7 @@ func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 		copyNulls(out, v)
 	})
 	if x.isInput && !isBytes(x.Column.Type) {
-		result.mayMatch = rangeFilter(x, func(low, high sql.Value) bool {
+		result.mayMatch = rangeFilter(x, func(low, high col.Value) bool {
 			return asFloat(low) <= set.high && asFloat(high) >= set.low
 		})
 	}
@@ -118,21 +119,21 @@ type intKey struct {
 	large bool
 }
 
-func intKeyOf(t sql.Type, n int64) intKey { return intKey{n, t == sql.TypeUBigInt && n < 0} }
+func intKeyOf(t col.Type, n int64) intKey { return intKey{n, t == col.TypeUBigInt && n < 0} }
 
-func (s *valueSet) add(v sql.Value) {
+func (s *valueSet) add(v col.Value) {
 	f, isNumber := Number(v)
 	if isNumber {
 		s.low, s.high = min(s.low, f), max(s.high, f)
 	}
 	switch v.Type.Storage() {
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		s.memory.Charge(int64(len(v.Text)))
 		alloc.Put(s.memory, s.texts, v.Text, true)
-	case sql.StoreInts:
+	case col.StoreInts:
 		alloc.Put(s.memory, s.ints, intKeyOf(v.Type, v.Int), true)
 		alloc.Put(s.memory, s.rounded, f, true)
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		alloc.Put(s.memory, s.floats, f, true)
 	default:
 		s.null = true
@@ -140,7 +141,7 @@ func (s *valueSet) add(v sql.Value) {
 }
 
 // has reports whether a value of v is in the set.
-func (s *valueSet) has(v *sql.Values, row int) bool {
+func (s *valueSet) has(v *col.Values, row int) bool {
 	if isBytes(v.Type) {
 		return s.texts[string(v.Bytes(row))] || s.hasNumbers() && s.hasNumber(asNumber(v.Value(row)))
 	}
@@ -150,7 +151,7 @@ func (s *valueSet) has(v *sql.Values, row int) bool {
 
 func (s *valueSet) hasNumbers() bool { return s.low <= s.high }
 
-func (s *valueSet) hasNumber(v sql.Value) bool {
+func (s *valueSet) hasNumber(v col.Value) bool {
 	if v.IsNull() {
 		return false
 	}

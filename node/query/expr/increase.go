@@ -3,7 +3,7 @@ package expr
 import (
 	"math"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements INCREASE. The accumulator adds the steps between the readings of a window. The executor
@@ -68,7 +68,7 @@ func bindIncrease(c *call, a *Aggregate) error {
 
 	a.HeldArg = a.Args[0]
 	a.Column, a.NeedsTime, a.NeedsOrder = doubleType, true, true
-	a.State = []sql.Column{timestampType, bigintType, timestampType, bigintType, doubleType}
+	a.State = []col.Column{timestampType, bigintType, timestampType, bigintType, doubleType}
 	a.create = func() Accumulator { return new(initial) }
 	return nil
 }
@@ -123,7 +123,7 @@ func (a *counters) add(s *readings, r reading) {
 	s.last = r
 }
 
-func (a *counters) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *counters) Add(times []int64, args []col.Values, runs []Run) error {
 	x := &args[0]
 	for r := range denseRuns(runs, x.Nulls) {
 		s := &a.groups[r.Group]
@@ -145,7 +145,7 @@ func (a *counters) readingOf(s Sample) reading {
 	return reading{s.Time, uint64(s.Value.Int) + a.zero}
 }
 
-func (a *counters) AppendState(dst []sql.Values) {
+func (a *counters) AppendState(dst []col.Values) {
 	for i := range a.groups {
 		s := &a.groups[i]
 		appendIf(&dst[0], s.valid, timestamp(s.first.time))
@@ -156,7 +156,7 @@ func (a *counters) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *counters) Merge(state []sql.Values, runs []Run) {
+func (a *counters) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, state[0].Nulls) {
 		s := &a.groups[group]
 		a.add(s, reading{state[0].Ints[i], uint64(state[1].Ints[i])})
@@ -219,7 +219,7 @@ func (s *readings) addShare(g gap, from, to int64) {
 	s.known = true
 }
 
-func (a *counters) AppendResult(dst *sql.Values, group int32) error {
+func (a *counters) AppendResult(dst *col.Values, group int32) error {
 	s := &a.groups[group]
 	appendIf(dst, s.known, finite(s.sum))
 	return nil

@@ -6,6 +6,7 @@ import (
 	"math/bits"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -17,15 +18,15 @@ import (
 type int128 struct{ high, low int64 }
 
 // signMask returns the upper 64 bits that a value of type t has if its top bit is set.
-func signMask(t sql.Type) int64 { return -bit(!isUnsigned(t)) }
+func signMask(t col.Type) int64 { return -bit(!isUnsigned(t)) }
 
 func widen(n, signMask int64) int128 { return int128{n >> 63 & signMask, n} }
 
 func (x int128) fitsInt64() bool { return x.high == x.low>>63 }
 
 // fits reports whether x is a value of t, an integer type or TIMESTAMP.
-func (x int128) fits(t sql.Type) bool {
-	if t == sql.TypeUBigInt {
+func (x int128) fits(t col.Type) bool {
+	if t == col.TypeUBigInt {
 		return x.high == 0
 	}
 	return x.fitsInt64() && t.HoldsInt(x.low)
@@ -103,7 +104,7 @@ func (x int128) largeFloat() float64 {
 // isWhole reports whether every value of x is an integer that loadIntegers can read. That includes a
 // constant such as 1e9 or 60 * 60.
 func (x *Expr) isWhole() bool {
-	if x.unrounded != nil || x.Column.Type.Storage() == sql.StoreInts {
+	if x.unrounded != nil || x.Column.Type.Storage() == col.StoreInts {
 		return true
 	}
 	f := x.value.Float
@@ -114,7 +115,7 @@ func (x *Expr) isWhole() bool {
 func (x *Expr) hidesDigits() bool { return x.unrounded != nil && isLarge(double(x.bound())) }
 
 // loadIntegers evaluates the number x, and fills dst with the exact integer part of each value. It returns the result of Eval.
-func (x *Expr) loadIntegers(dst []int128, b *Batch) *sql.Values {
+func (x *Expr) loadIntegers(dst []int128, b *Batch) *col.Values {
 	v := x.Eval(b)
 	switch {
 	case x.unrounded != nil && x.isConstant:
@@ -139,7 +140,7 @@ func (x *Expr) loadIntegers(dst []int128, b *Batch) *sql.Values {
 // exactArithmetic returns "x op y" for +, - and % of whole operands.
 func (env *Env) exactArithmetic(op sql.Op, x, y *Expr) *Expr {
 	var values, others []int128
-	result := env.node(doubleType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+	result := env.node(doubleType, []*Expr{x, y}, func(out *col.Values, b *Batch) {
 		values, others = values[:0], others[:0]
 		left := x.loadIntegers(alloc.Extend(out.Memory, &values, b.Rows), b)
 		right := y.loadIntegers(alloc.Extend(out.Memory, &others, b.Rows), b)

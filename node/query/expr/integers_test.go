@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
@@ -52,7 +52,7 @@ func TestIntegerArithmeticRoundsOnlyTheResult(t *testing.T) {
 		term := randomIntegerTerm(r, b, 1+r.IntN(4))
 		got := b.eval(parse(term.text))[0]
 		for row, exact := range term.values {
-			var want sql.Value
+			var want col.Value
 			if exact != nil {
 				f, _ := new(big.Float).SetInt(exact).Float64()
 				want = double(f)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -17,11 +18,11 @@ import (
 
 // jsonKey compiles x->y and x CONTAINS y. x->y is NULL if the key is missing or null.
 func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
-	if x.Column.Type != sql.TypeJSON || y.Column.Type != sql.TypeVarchar {
+	if x.Column.Type != col.TypeJSON || y.Column.Type != col.TypeVarchar {
 		return nil, invalid(e, errcode.ValueType, "%s takes a JSON tag and a string", e.Op)
 	}
-	var tag, key, raw sql.Value // the last lookup: all rows of a table have the same tag
-	member := func(v []sql.Value) string {
+	var tag, key, raw col.Value // the last lookup: all rows of a table have the same tag
+	member := func(v []col.Value) string {
 		if v[0].Text != tag.Text || v[1].Text != key.Text {
 			Keep(env.Memory, &tag, text(strings.Clone(v[0].Text)))
 			Keep(env.Memory, &key, text(strings.Clone(v[1].Text)))
@@ -30,39 +31,39 @@ func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
 		return raw.Text
 	}
 	if e.Op == sql.OpContains {
-		return env.perValue(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value { return sql.Bool(member(v) != "") }), nil
+		return env.perValue(boolType, []*Expr{x, y}, func(v []col.Value) col.Value { return col.Bool(member(v) != "") }), nil
 	}
-	return env.strict(x.Column, []*Expr{x, y}, func(v []sql.Value) sql.Value {
+	return env.strict(x.Column, []*Expr{x, y}, func(v []col.Value) col.Value {
 		if m := member(v); m != "" && m != "null" {
-			return sql.Value{Type: sql.TypeJSON, Text: m}
+			return col.Value{Type: col.TypeJSON, Text: m}
 		}
-		return sql.Value{}
+		return col.Value{}
 	}), nil
 }
 
 // coerce gives a type to an operand that has none: a NULL or a JSON value. A JSON value of another
 // kind (text, number or boolean) becomes NULL. Any other operand is returned unchanged.
-func (env *Env) coerce(x *Expr, to sql.Column) *Expr {
-	if x.Column.Type == sql.TypeNull {
+func (env *Env) coerce(x *Expr, to col.Column) *Expr {
+	if x.Column.Type == col.TypeNull {
 		return env.null(to)
 	}
-	if x.Column.Type != sql.TypeJSON {
+	if x.Column.Type != col.TypeJSON {
 		return x
 	}
 	if isBytes(to.Type) {
 		to = varcharType(maxJSONBytes)
 	}
-	return env.strict(to, []*Expr{x}, func(v []sql.Value) sql.Value {
+	return env.strict(to, []*Expr{x}, func(v []col.Value) col.Value {
 		if s := jsonScalar(v[0].Text); jsonKind(s.Type) == jsonKind(to.Type) {
 			return Convert(env, s, to)
 		}
-		return sql.Value{}
+		return col.Value{}
 	})
 }
 
 // coerceOperand is like coerce for an operand of e, and applies StrictText.
-func (env *Env) coerceOperand(e sql.Expr, x *Expr, to sql.Column) (*Expr, error) {
-	if env.StrictText && x.Column.Type == sql.TypeJSON && isFloat(to.Type) {
+func (env *Env) coerceOperand(e sql.Expr, x *Expr, to col.Column) (*Expr, error) {
+	if env.StrictText && x.Column.Type == col.TypeJSON && isFloat(to.Type) {
 		return nil, inexactError(e)
 	}
 	return env.coerce(x, to), nil
@@ -71,23 +72,23 @@ func (env *Env) coerceOperand(e sql.Expr, x *Expr, to sql.Column) (*Expr, error)
 // compareMembers compares operands of which at least one is JSON. The comparison of a JSON value
 // with an SQL value of another kind is NULL.
 func (env *Env) compareMembers(want outcomes, x, y *Expr) *Expr {
-	if x.Column.Type != sql.TypeJSON {
+	if x.Column.Type != col.TypeJSON {
 		want, x, y = want.mirror(), y, x
 	}
-	return env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value {
+	return env.strict(boolType, []*Expr{x, y}, func(v []col.Value) col.Value {
 		member, other := v[0], v[1]
-		if other.Type != sql.TypeJSON {
+		if other.Type != col.TypeJSON {
 			member = jsonScalar(member.Text)
 			if jsonKind(member.Type) != jsonKind(other.Type) {
-				return sql.Value{}
+				return col.Value{}
 			}
 		}
-		return sql.Bool(want.has(Compare(member, other)))
+		return col.Bool(want.has(Compare(member, other)))
 	})
 }
 
 func compileToJSON(c *call) (*Expr, error) {
-	column, s := sql.Column{Type: sql.TypeJSON, Length: maxJSONBytes}, c.args[0].value.Text
+	column, s := col.Column{Type: col.TypeJSON, Length: maxJSONBytes}, c.args[0].value.Text
 	var compact bytes.Buffer
 	if column.CheckText([]byte(s)) != nil || len(s) > maxJSONBytes || json.Compact(&compact, []byte(s)) != nil {
 		return nil, c.invalidValue("expected a JSON object of at most %d bytes", maxJSONBytes)
@@ -96,22 +97,22 @@ func compileToJSON(c *call) (*Expr, error) {
 	if s == "{}" {
 		return c.null(column), nil
 	}
-	return c.constant(sql.Value{Type: sql.TypeJSON, Text: s}, column), nil
+	return c.constant(col.Value{Type: col.TypeJSON, Text: s}, column), nil
 }
 
 // jsonKind maps t to one representative type for each JSON kind.
-func jsonKind(t sql.Type) sql.Type {
+func jsonKind(t col.Type) col.Type {
 	switch {
-	case t == sql.TypeNull, t == sql.TypeBool:
+	case t == col.TypeNull, t == col.TypeBool:
 		return t
-	case t.Storage() == sql.StoreBytes:
-		return sql.TypeVarchar
+	case t.Storage() == col.StoreBytes:
+		return col.TypeVarchar
 	}
-	return sql.TypeDouble
+	return col.TypeDouble
 }
 
 // jsonScalar parses a JSON scalar. It returns NULL for arrays and objects.
-func jsonScalar(raw string) sql.Value {
+func jsonScalar(raw string) col.Value {
 	if s, ok := sql.JSONText(raw); ok {
 		return text(s)
 	}
@@ -119,7 +120,7 @@ func jsonScalar(raw string) sql.Value {
 		return integer(n)
 	}
 	if n, err := strconv.ParseUint(raw, 10, 64); err == nil {
-		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}
+		return col.Value{Type: col.TypeUBigInt, Int: int64(n)}
 	}
 	var v any
 	_ = json.Unmarshal([]byte(raw), &v) // on error v stays nil
@@ -127,11 +128,11 @@ func jsonScalar(raw string) sql.Value {
 	case string:
 		return text(v)
 	case float64:
-		return sql.Value{Type: sql.TypeDouble, Float: v}
+		return col.Value{Type: col.TypeDouble, Float: v}
 	case bool:
-		return sql.Bool(v)
+		return col.Bool(v)
 	}
-	return sql.Value{}
+	return col.Value{}
 }
 
 // compareJSON orders JSON texts by kind, then by value.

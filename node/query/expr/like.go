@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -30,7 +31,7 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	}
 
 	if e.Op == sql.OpLike || e.Op == sql.OpNotLike {
-		foldsAll := x.Column.Type != sql.TypeVarchar
+		foldsAll := x.Column.Type != col.TypeVarchar
 		return c.like(args[0], args[1], e.Op == sql.OpLike, foldsAll), nil
 	}
 
@@ -38,8 +39,8 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	if err != nil {
 		return nil, invalid(e, errcode.Operand, "%v", err)
 	}
-	return c.strict(boolType, args, func(v []sql.Value) sql.Value {
-		return sql.Bool(re.MatchString(v[0].Text) == (e.Op == sql.OpMatch))
+	return c.strict(boolType, args, func(v []col.Value) col.Value {
+		return col.Bool(re.MatchString(v[0].Text) == (e.Op == sql.OpMatch))
 	}), nil
 }
 
@@ -50,9 +51,9 @@ func (env *Env) like(x, y *Expr, want, foldsAll bool) *Expr {
 		return env.null(boolType)
 	}
 
-	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+	return env.node(boolType, []*Expr{x, y}, func(out *col.Values, b *Batch) {
 		texts := x.Eval(b)
-		var patterns *sql.Values // nil for a constant, which Eval would copy for each row
+		var patterns *col.Values // nil for a constant, which Eval would copy for each row
 		if !y.isConstant {
 			patterns = y.Eval(b)
 		}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -15,7 +16,7 @@ type cost struct{ lookups, evaluated int }
 // evaluations, and the number of column references in e. Reading a column cannot be observed, so
 // each reference is wrapped in a function that counts.
 func countEvaluations(e sql.Expr) (s cost, refs int, err error) {
-	functionsByName["(count)"] = &Function{params: params{anyX}, scalar: keepsType(func(v []sql.Value) sql.Value {
+	functionsByName["(count)"] = &Function{params: params{anyX}, scalar: keepsType(func(v []col.Value) col.Value {
 		s.evaluated++
 		return v[0]
 	})}
@@ -26,15 +27,15 @@ func countEvaluations(e sql.Expr) (s cost, refs int, err error) {
 		}
 		return nil
 	})
-	x, err := testEnv().Compile(wrapped, func(e sql.Expr) (int, sql.Column, error) {
+	x, err := testEnv().Compile(wrapped, func(e sql.Expr) (int, col.Column, error) {
 		if r, ok := e.(*sql.Ref); ok && r.Name == "c" {
 			s.lookups++
 			return 0, bigintType, nil
 		}
-		return -1, sql.Column{}, nil
+		return -1, col.Column{}, nil
 	})
 	if err == nil {
-		x.Eval(&Batch{Rows: 1, Columns: []sql.Values{{Column: bigintType, Ints: []int64{1}}}})
+		x.Eval(&Batch{Rows: 1, Columns: []col.Values{{Column: bigintType, Ints: []int64{1}}}})
 	}
 	sql.Walk(e, func(e sql.Expr) bool {
 		if _, ok := e.(*sql.Ref); ok {

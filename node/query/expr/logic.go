@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -12,7 +13,7 @@ import (
 // condition converts x to BOOL. A text is NULL, and so is a JSON value that is not a boolean.
 func (env *Env) condition(x *Expr) *Expr {
 	switch x = env.coerce(x, boolType); {
-	case x.Column.Type == sql.TypeBool:
+	case x.Column.Type == col.TypeBool:
 		return x
 	case isBytes(x.Column.Type):
 		return env.null(boolType)
@@ -26,13 +27,13 @@ func (env *Env) not(x *Expr) *Expr {
 	if set := x.timeSet(); set != nil {
 		return env.searchTimes(timeSet{input: set.input, comparisons: set.comparisons, x: set}).test
 	}
-	return env.compare(equal, x, env.literal(sql.Bool(false)))
+	return env.compare(equal, x, env.literal(col.Bool(false)))
 }
 
 // connect is like logical for operands of type BOOL, and always evaluates both.
 func (env *Env) connect(op sql.Op, x, y *Expr) *Expr {
 	decisive := bit(op == sql.OpOr) // the value of an operand that settles the result
-	result := env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+	result := env.node(boolType, []*Expr{x, y}, func(out *col.Values, b *Batch) {
 		left, right := x.Eval(b), y.Eval(b)
 		dst := alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		xs, ys, isOr := left.Ints[:len(dst)], right.Ints[:len(dst)], decisive
@@ -65,7 +66,7 @@ func (env *Env) connect(op sql.Op, x, y *Expr) *Expr {
 
 // testNull returns x IS NULL if wantNull is set, and x IS NOT NULL otherwise.
 func (env *Env) testNull(x *Expr, wantNull bool) *Expr {
-	result := env.node(boolType, []*Expr{x}, func(out *sql.Values, b *Batch) {
+	result := env.node(boolType, []*Expr{x}, func(out *col.Values, b *Batch) {
 		nulls := x.Eval(b).Nulls
 		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			out.Ints[i] = bit(nulls.Get(i) == wantNull)
@@ -90,7 +91,7 @@ func (env *Env) choose(e sql.Expr, conditions, results []*Expr) (*Expr, error) {
 	for i, x := range conditions {
 		conditions[i] = env.condition(x)
 	}
-	return env.pickAmong(column, conditions, results, func(picks []int32, values []*sql.Values) {
+	return env.pickAmong(column, conditions, results, func(picks []int32, values []*col.Values) {
 		for j, v := range slices.Backward(values[:len(conditions)]) {
 			for i, is := range v.Ints[:len(picks)] {
 				isTrue := bit(is != 0) &^ bit(v.Nulls.Get(i))
@@ -103,11 +104,11 @@ func (env *Env) choose(e sql.Expr, conditions, results []*Expr) (*Expr, error) {
 // pickAmong returns a node that takes each row from one of results, which have the type of column.
 // decide receives the values of conditions and then of results. It sets the index of each row's result
 // in picks, which is preset to the last.
-func (env *Env) pickAmong(column sql.Column, conditions, results []*Expr, decide func(picks []int32, values []*sql.Values)) *Expr {
+func (env *Env) pickAmong(column col.Column, conditions, results []*Expr, decide func(picks []int32, values []*col.Values)) *Expr {
 	args := slices.Concat(conditions, results)
-	values := alloc.Make[*sql.Values](env.Memory, len(args))
+	values := alloc.Make[*col.Values](env.Memory, len(args))
 	var picks []int32
-	return env.node(column, args, func(out *sql.Values, b *Batch) {
+	return env.node(column, args, func(out *col.Values, b *Batch) {
 		for j, arg := range args {
 			values[j] = arg.Eval(b)
 		}
@@ -119,14 +120,14 @@ func (env *Env) pickAmong(column sql.Column, conditions, results []*Expr, decide
 }
 
 // appendPicked sets row i of out, which is empty, to row i of values[picks[i]].
-func appendPicked(out *sql.Values, values []*sql.Values, picks []int32) {
+func appendPicked(out *col.Values, values []*col.Values, picks []int32) {
 	switch out.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		dst := alloc.Extend(out.Memory, &out.Ints, len(picks))
 		for i, j := range picks {
 			dst[i] = values[j].Ints[i]
 		}
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		dst := alloc.Extend(out.Memory, &out.Floats, len(picks))
 		for i, j := range picks {
 			dst[i] = values[j].Floats[i]
@@ -137,7 +138,7 @@ func appendPicked(out *sql.Values, values []*sql.Values, picks []int32) {
 		}
 		return
 	}
-	if !slices.ContainsFunc(values, func(v *sql.Values) bool { return len(v.Nulls) > 0 }) {
+	if !slices.ContainsFunc(values, func(v *col.Values) bool { return len(v.Nulls) > 0 }) {
 		return
 	}
 	for i, j := range picks {
@@ -172,7 +173,7 @@ func compileCoalesce(c *call) (*Expr, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.pickAmong(column, nil, c.args, func(picks []int32, values []*sql.Values) {
+	return c.pickAmong(column, nil, c.args, func(picks []int32, values []*col.Values) {
 		for j, v := range slices.Backward(values) {
 			for i := range picks {
 				if !v.Nulls.Get(i) {
@@ -184,12 +185,12 @@ func compileCoalesce(c *call) (*Expr, error) {
 }
 
 // extremeArgument implements GREATEST and LEAST.
-func extremeArgument(find func([]sql.Value, func(a, b sql.Value) int) sql.Value) scalarFunc {
+func extremeArgument(find func([]col.Value, func(a, b col.Value) int) col.Value) scalarFunc {
 	return func(c *call) (*Expr, error) {
 		column, err := c.unify(c.source, c.args)
 		if err != nil {
 			return nil, err
 		}
-		return c.apply(column, func(v []sql.Value) sql.Value { return find(v, Compare) })
+		return c.apply(column, func(v []col.Value) col.Value { return find(v, Compare) })
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -37,23 +37,23 @@ func (rule pickRule) bind(_ *call, a *Aggregate) error {
 }
 
 // accumulator chooses the implementation for the given argument types.
-func (rule pickRule) accumulator(inputs []sql.Column) (state []sql.Column, create func() partial) {
+func (rule pickRule) accumulator(inputs []col.Column) (state []col.Column, create func() partial) {
 	switch t, plain := inputs[0].Type, rule.byValue && len(inputs) == 1; {
 	case plain && isFloat(t):
 		return inputs, func() partial { return &extremum[float64]{largest: rule.largest} }
-	case plain && t.Storage() == sql.StoreInts && t != sql.TypeUBigInt:
+	case plain && t.Storage() == col.StoreInts && t != col.TypeUBigInt:
 		return inputs, func() partial { return &extremum[int64]{largest: rule.largest} }
 	}
-	return append([]sql.Column{timestampType}, inputs...), func() partial { return &pick{pickRule: rule, inputs: inputs} }
+	return append([]col.Column{timestampType}, inputs...), func() partial { return &pick{pickRule: rule, inputs: inputs} }
 }
 
 // pick implements every pickRule. Its partial state is the picked row: the timestamp, which is NULL
 // for an empty group, and the arguments.
 type pick struct {
 	pickRule
-	inputs []sql.Column
+	inputs []col.Column
 	times  states[optional[int64]]
-	values states[sql.Value] // len(inputs) for each group
+	values states[col.Value] // len(inputs) for each group
 }
 
 // optional is a number that may be absent.
@@ -73,11 +73,11 @@ func (a *pick) use(m *alloc.Allocator) {
 }
 
 // row returns the arguments of the row that is picked for a group.
-func (a *pick) row(group int32) []sql.Value {
+func (a *pick) row(group int32) []col.Value {
 	return a.values.groups[int(group)*len(a.inputs):][:len(a.inputs)]
 }
 
-func (a *pick) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *pick) Add(times []int64, args []col.Values, runs []Run) error {
 	skip := args[0].Nulls
 	if a.keepsNulls {
 		skip = nil
@@ -86,7 +86,7 @@ func (a *pick) Add(times []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *pick) add(times []int64, args []sql.Values, runs []Run, skip sql.Bitmap) {
+func (a *pick) add(times []int64, args []col.Values, runs []Run, skip col.Bitmap) {
 	for r := range denseRuns(runs, skip) {
 		best := int(r.From)
 		if a.byValue {
@@ -98,7 +98,7 @@ func (a *pick) add(times []int64, args []sql.Values, runs []Run, skip sql.Bitmap
 		} else {
 			best += extremeIndex(times[r.From:r.To], a.largest)
 		}
-		a.offer(r.Group, times[best], func(arg int) sql.Value { return args[arg].Value(best) })
+		a.offer(r.Group, times[best], func(arg int) col.Value { return args[arg].Value(best) })
 	}
 }
 
@@ -115,7 +115,7 @@ func extremeIndex(times []int64, largest bool) (index int) {
 }
 
 // compareRows is Compare for two values of v. It does not copy texts.
-func compareRows(v *sql.Values, i, j int) int {
+func compareRows(v *col.Values, i, j int) int {
 	switch {
 	case isFloat(v.Type):
 		return cmp.Compare(v.Floats[i], v.Floats[j])
@@ -134,7 +134,7 @@ func (rule pickRule) wins(order int, ts, other int64) bool {
 }
 
 // offer replaces the row of a group if the given row wins.
-func (a *pick) offer(group int32, ts int64, value func(arg int) sql.Value) {
+func (a *pick) offer(group int32, ts int64, value func(arg int) col.Value) {
 	held, row := &a.times.groups[group], a.row(group)
 	if held.valid {
 		order := cmp.Compare(ts, held.value)
@@ -151,12 +151,12 @@ func (a *pick) offer(group int32, ts int64, value func(arg int) sql.Value) {
 	}
 }
 
-func (a *pick) AppendResult(dst *sql.Values, group int32) error {
+func (a *pick) AppendResult(dst *col.Values, group int32) error {
 	dst.AppendValue(a.row(group)[len(a.inputs)-1])
 	return nil
 }
 
-func (a *pick) AppendState(dst []sql.Values) {
+func (a *pick) AppendState(dst []col.Values) {
 	for group, held := range a.times.groups {
 		appendIf(&dst[0], held.valid, timestamp(held.value))
 		for arg, v := range a.row(int32(group)) {
@@ -165,7 +165,7 @@ func (a *pick) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *pick) Merge(state []sql.Values, runs []Run) {
+func (a *pick) Merge(state []col.Values, runs []Run) {
 	a.add(state[0].Ints, state[1:], runs, state[0].Nulls)
 }
 
@@ -183,11 +183,11 @@ func (a *pick) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSumma
 		return
 	}
 	end := bit(a.largest)
-	a.offer(group, [2]int64{b.First, b.Last}[end], func(arg int) sql.Value {
+	a.offer(group, [2]int64{b.First, b.Last}[end], func(arg int) col.Value {
 		s, t := args[arg], a.inputs[arg].Type
 		switch {
 		case s.Nulls == b.Rows:
-			return sql.Value{}
+			return col.Value{}
 		case a.byValue:
 			return scalarValue(t, [2]block.Scalar{s.Min, s.Max}[end])
 		}
@@ -202,12 +202,12 @@ type extremum[T number] struct {
 	largest bool
 }
 
-func (a *extremum[T]) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *extremum[T]) Add(_ []int64, args []col.Values, runs []Run) error {
 	a.Merge(args, runs)
 	return nil
 }
 
-func (a *extremum[T]) Merge(state []sql.Values, runs []Run) {
+func (a *extremum[T]) Merge(state []col.Values, runs []Run) {
 	values := *numbers[T](&state[0])
 	for r := range denseRuns(runs, state[0].Nulls) {
 		a.add(r.Group, values[r.From:r.To])
@@ -237,14 +237,14 @@ func (a *extremum[T]) add(group int32, values []T) {
 	*held = optional[T]{best, true}
 }
 
-func (a *extremum[T]) AppendResult(dst *sql.Values, group int32) error {
+func (a *extremum[T]) AppendResult(dst *col.Values, group int32) error {
 	appendOptionals(dst, a.groups[group:group+1])
 	return nil
 }
 
-func (a *extremum[T]) AppendState(dst []sql.Values) { appendOptionals(&dst[0], a.groups) }
+func (a *extremum[T]) AppendState(dst []col.Values) { appendOptionals(&dst[0], a.groups) }
 
-func appendOptionals[T number](dst *sql.Values, list []optional[T]) {
+func appendOptionals[T number](dst *col.Values, list []optional[T]) {
 	at, values := dst.Len(), alloc.Extend(dst.Memory, numbers[T](dst), len(list))
 	for i, o := range list {
 		values[i] = o.value
@@ -276,7 +276,7 @@ func bindSpread(_ *call, a *Aggregate) error {
 	_, newMax := pickRule{byValue: true, largest: true}.accumulator(a.inputs)
 	a.Column, a.State = doubleType, slices.Concat(state, state)
 	a.create = func() Accumulator {
-		return &spread{low: newMin(), high: newMax(), split: len(state), bounds: sql.Values{Column: a.inputs[0]}}
+		return &spread{low: newMin(), high: newMax(), split: len(state), bounds: col.Values{Column: a.inputs[0]}}
 	}
 	return nil
 }
@@ -285,7 +285,7 @@ func bindSpread(_ *call, a *Aggregate) error {
 type spread struct {
 	low, high partial
 	split     int        // the first column of high in a partial state
-	bounds    sql.Values // buffer for the two results
+	bounds    col.Values // buffer for the two results
 }
 
 func (a *spread) Grow(groups int) {
@@ -298,11 +298,11 @@ func (a *spread) use(m *alloc.Allocator) {
 	a.high.use(m)
 }
 
-func (a *spread) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *spread) Add(times []int64, args []col.Values, runs []Run) error {
 	return cmp.Or(a.low.Add(times, args, runs), a.high.Add(times, args, runs))
 }
 
-func (a *spread) AppendResult(dst *sql.Values, group int32) error {
+func (a *spread) AppendResult(dst *col.Values, group int32) error {
 	a.bounds.Reset()
 	err := cmp.Or(a.low.AppendResult(&a.bounds, group), a.high.AppendResult(&a.bounds, group))
 	low, high := a.bounds.Value(0), a.bounds.Value(1)
@@ -311,7 +311,7 @@ func (a *spread) AppendResult(dst *sql.Values, group int32) error {
 }
 
 // subtract returns a - b for numbers of one type. It subtracts integers before it rounds them.
-func subtract(a, b sql.Value) float64 {
+func subtract(a, b col.Value) float64 {
 	switch {
 	case isFloat(a.Type):
 		return a.Float - b.Float
@@ -321,12 +321,12 @@ func subtract(a, b sql.Value) float64 {
 	return float64(uint64(a.Int - b.Int))
 }
 
-func (a *spread) AppendState(dst []sql.Values) {
+func (a *spread) AppendState(dst []col.Values) {
 	a.low.AppendState(dst)
 	a.high.AppendState(dst[a.split:])
 }
 
-func (a *spread) Merge(state []sql.Values, runs []Run) {
+func (a *spread) Merge(state []col.Values, runs []Run) {
 	a.low.Merge(state, runs)
 	a.high.Merge(state[a.split:], runs)
 }

@@ -8,7 +8,7 @@ import (
 	"sort"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements the selectors that keep many rows of a group. They treat their arguments
@@ -24,7 +24,7 @@ type ranking struct {
 
 type rankedRow struct {
 	time        int64
-	key, result sql.Value
+	key, result col.Value
 }
 
 func (rule pickRule) bindRanking(c *call, a *Aggregate) error {
@@ -43,7 +43,7 @@ func bindSample(c *call, a *Aggregate) error {
 	return nil
 }
 
-func (a *ranking) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *ranking) Add(times []int64, args []col.Values, runs []Run) error {
 	skip := args[0].Nulls
 	if a.keepsNulls {
 		skip = nil
@@ -60,7 +60,7 @@ func (a *ranking) Add(times []int64, args []sql.Values, runs []Run) error {
 			if !beats(n - 1) {
 				continue
 			}
-			Keep(a.memory, &(*rows)[n-1].result, sql.Value{})
+			Keep(a.memory, &(*rows)[n-1].result, col.Value{})
 			*rows = (*rows)[:n-1]
 		}
 		row := rankedRow{time: times[i], key: key}
@@ -70,7 +70,7 @@ func (a *ranking) Add(times []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *ranking) AppendResult(dst *sql.Values, group int32) error {
+func (a *ranking) AppendResult(dst *col.Values, group int32) error {
 	rows := a.groups[group]
 	if a.random != nil {
 		rows = slices.SortedStableFunc(slices.Values(rows), func(x, y rankedRow) int { return cmp.Compare(x.time, y.time) })
@@ -92,7 +92,7 @@ type tally struct {
 // distinctValue holds the frequency of a value, and its earliest row.
 type distinctValue struct {
 	count, time int64
-	result      sql.Value
+	result      col.Value
 }
 
 func bindTally(c *call, a *Aggregate) error {
@@ -100,7 +100,7 @@ func bindTally(c *call, a *Aggregate) error {
 	return nil
 }
 
-func (a *tally) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *tally) Add(times []int64, args []col.Values, runs []Run) error {
 	skip := args[0].Nulls
 	if a.all {
 		skip = nil
@@ -124,7 +124,7 @@ func (a *tally) Add(times []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *tally) AppendResult(dst *sql.Values, group int32) error {
+func (a *tally) AppendResult(dst *col.Values, group int32) error {
 	var mode distinctValue
 	for _, d := range a.groups[group] {
 		if a.all {

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -11,7 +12,7 @@ import (
 
 // Series is a call of a series function, with its state in the current partition.
 type Series struct {
-	Column sql.Column // the type of the result
+	Column col.Column // the type of the result
 	Arg    sql.Expr   // the input of Apply, which the caller evaluates
 
 	call      *call
@@ -20,10 +21,10 @@ type Series struct {
 }
 
 // stepFunc consumes the next row of a partition. keep is false if the function omits the row.
-type stepFunc func(ts int64, v sql.Value) (result sql.Value, keep bool, err error)
+type stepFunc func(ts int64, v col.Value) (result col.Value, keep bool, err error)
 
 // seriesFunc returns the result type of a call, and a stepFunc for a new partition.
-type seriesFunc func(*call) (sql.Column, stepFunc)
+type seriesFunc func(*call) (col.Column, stepFunc)
 
 // BindSeries checks a call of a series function.
 func (env *Env) BindSeries(e *sql.Call, s Scope) (*Series, error) {
@@ -66,7 +67,7 @@ func (s *Series) Omits() (leading int, nulls, ok bool) {
 
 // Apply consumes the rows [from, to), in ascending time, and appends one value for each to dst. It
 // sets keep[row] if the function yields that row, and never clears it.
-func (s *Series) Apply(dst *sql.Values, keep []bool, times []int64, arg *sql.Values, from, to int) error {
+func (s *Series) Apply(dst *col.Values, keep []bool, times []int64, arg *col.Values, from, to int) error {
 	for i := from; i < to; i++ {
 		result, yields, err := s.step(times[i], arg.Value(i))
 		if err != nil {
@@ -80,10 +81,10 @@ func (s *Series) Apply(dst *sql.Values, keep []bool, times []int64, arg *sql.Val
 
 // differences returns a step that calls f with each value, the previous value that is not NULL, and
 // the time between them. It omits the rows without a result.
-func (c *call) differences(skipNegative bool, f func(v, previous sql.Value, duration int64) sql.Value) stepFunc {
-	var previous sql.Value
+func (c *call) differences(skipNegative bool, f func(v, previous col.Value, duration int64) col.Value) stepFunc {
+	var previous col.Value
 	var previousTime int64
-	return func(ts int64, v sql.Value) (result sql.Value, keep bool, err error) {
+	return func(ts int64, v col.Value) (result col.Value, keep bool, err error) {
 		switch {
 		case v.IsNull():
 			return v, false, nil
@@ -98,35 +99,35 @@ func (c *call) differences(skipNegative bool, f func(v, previous sql.Value, dura
 	}
 }
 
-func startDiff(c *call) (sql.Column, stepFunc) {
+func startDiff(c *call) (col.Column, stepFunc) {
 	column, option, started := bigintType, c.option(1, 0), false
 	if isFloat(c.args[0].Column.Type) {
 		column = doubleType
 	}
-	step := c.differences(option&1 != 0, func(v, previous sql.Value, _ int64) sql.Value {
-		return sql.Value{Type: column.Type, Int: v.Int - previous.Int, Float: v.Float - previous.Float}
+	step := c.differences(option&1 != 0, func(v, previous col.Value, _ int64) col.Value {
+		return col.Value{Type: column.Type, Int: v.Int - previous.Int, Float: v.Float - previous.Float}
 	})
 	if option&2 != 0 {
 		return column, step
 	}
-	return column, func(ts int64, v sql.Value) (result sql.Value, keep bool, err error) {
+	return column, func(ts int64, v col.Value) (result col.Value, keep bool, err error) {
 		result, _, err = step(ts, v)
 		keep, started = started, true
 		return result, keep, err
 	}
 }
 
-func startDerivative(c *call) (sql.Column, stepFunc) {
+func startDerivative(c *call) (col.Column, stepFunc) {
 	unit := float64(c.option(1, 1))
-	return doubleType, c.differences(c.option(2, 0) == 1, func(v, previous sql.Value, duration int64) sql.Value {
+	return doubleType, c.differences(c.option(2, 0) == 1, func(v, previous col.Value, duration int64) col.Value {
 		return finite(subtract(v, previous) * unit / float64(duration))
 	})
 }
 
-func startCumulativeSum(c *call) (sql.Column, stepFunc) {
+func startCumulativeSum(c *call) (col.Column, stepFunc) {
 	var ints int128
 	var floats float64
-	return sumType(c.args[0].Column.Type), func(_ int64, v sql.Value) (sql.Value, bool, error) {
+	return sumType(c.args[0].Column.Type), func(_ int64, v col.Value) (col.Value, bool, error) {
 		if !v.Type.Integer() {
 			floats += v.Float
 			return double(floats), !v.IsNull(), nil
@@ -140,10 +141,10 @@ func startCumulativeSum(c *call) (sql.Column, stepFunc) {
 // startMovingAverage never subtracts a value from a sum, because a huge value would leave its
 // rounding error behind. It splits the values into chunks of k. A window is then a suffix of the
 // previous chunk and a prefix of the current one.
-func startMovingAverage(c *call) (sql.Column, stepFunc) {
+func startMovingAverage(c *call) (col.Column, stepFunc) {
 	k, seen, prefix := int(c.option(1, 1)), 0, 0.0
 	ring := alloc.Make[float64](c.Memory, k+1) // the current chunk, then the suffix sums of the previous one, then 0
-	return doubleType, func(_ int64, v sql.Value) (sql.Value, bool, error) {
+	return doubleType, func(_ int64, v col.Value) (col.Value, bool, error) {
 		if v.IsNull() {
 			return v, false, nil
 		}
@@ -164,14 +165,14 @@ func startMovingAverage(c *call) (sql.Column, stepFunc) {
 var stateOperators = map[string]sql.Op{"lt": sql.OpLt, "le": sql.OpLe, "eq": sql.OpEq, "ne": sql.OpNe, "ge": sql.OpGe, "gt": sql.OpGt}
 
 // startState implements STATECOUNT and STATEDURATION.
-func startState(c *call) (sql.Column, stepFunc) {
+func startState(c *call) (col.Column, stepFunc) {
 	want, bound := comparisons[stateOperators[strings.ToLower(c.args[1].value.Text)]], c.args[2].value
 	if converted, err := c.convertOperand(c.source.Args[2], c.args[2], c.args[0].Column.Type); err == nil {
 		bound = converted.value // a fraction above 2^53 is an error, and is compared as a DOUBLE
 	}
 	counts, unit := c.function.Name == "statecount", c.option(3, 1)
 	var count, since int64
-	return bigintType, func(ts int64, v sql.Value) (sql.Value, bool, error) {
+	return bigintType, func(ts int64, v col.Value) (col.Value, bool, error) {
 		switch {
 		case v.IsNull():
 			return v, true, nil

@@ -11,7 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements the approximate aggregates. Each is exact for a small group, and has a
@@ -34,12 +34,12 @@ type tDigest struct {
 type centroid struct{ mean, weight float64 }
 
 func bindAPercentile(c *call, a *Aggregate) error {
-	a.Column, a.State = doubleType, []sql.Column{{Type: sql.TypeVarBinary, Length: maxCentroids * centroidBytes}}
+	a.Column, a.State = doubleType, []col.Column{{Type: col.TypeVarBinary, Length: maxCentroids * centroidBytes}}
 	a.create = func() Accumulator { return &tDigest{percent: asFloat(c.args[1].value)} }
 	return nil
 }
 
-func (a *tDigest) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *tDigest) Add(_ []int64, args []col.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
 		a.add(group, centroid{floatAt(&args[0], i), 1})
 	}
@@ -85,7 +85,7 @@ func compress(list []centroid) []centroid {
 	return append(merged, list[len(list)-1])
 }
 
-func (a *tDigest) AppendResult(dst *sql.Values, group int32) error {
+func (a *tDigest) AppendResult(dst *col.Values, group int32) error {
 	list := a.groups[group]
 	if len(list) == 0 {
 		dst.AppendNull()
@@ -105,7 +105,7 @@ func (a *tDigest) AppendResult(dst *sql.Values, group int32) error {
 	return nil
 }
 
-func (a *tDigest) AppendState(dst []sql.Values) {
+func (a *tDigest) AppendState(dst []col.Values) {
 	var b []byte
 	for _, list := range a.groups {
 		b = b[:0]
@@ -117,7 +117,7 @@ func (a *tDigest) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *tDigest) Merge(state []sql.Values, runs []Run) {
+func (a *tDigest) Merge(state []col.Values, runs []Run) {
 	float := func(b []byte) float64 { return math.Float64frombits(binary.LittleEndian.Uint64(b)) }
 	for group, i := range eachRow(runs, nil) {
 		for b := state[0].Bytes(i); len(b) >= centroidBytes; b = b[centroidBytes:] {
@@ -146,12 +146,12 @@ type cardinality struct {
 }
 
 func bindHyperLogLog(_ *call, a *Aggregate) error {
-	a.Column, a.State = bigintType, []sql.Column{{Type: sql.TypeVarBinary, Length: registerCount}}
+	a.Column, a.State = bigintType, []col.Column{{Type: col.TypeVarBinary, Length: registerCount}}
 	a.create = func() Accumulator { return &hyperLogLog{} }
 	return nil
 }
 
-func (a *hyperLogLog) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *hyperLogLog) Add(_ []int64, args []col.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
 		a.key = AppendKey(a.memory, a.key[:0], &args[0], i)
 		a.add(&a.groups[group], xxhash.Sum64(a.key))
@@ -197,12 +197,12 @@ func (c *cardinality) estimate() float64 {
 	return 0.7213 / (1 + 1.079/m) * m * m / sum
 }
 
-func (a *hyperLogLog) AppendResult(dst *sql.Values, group int32) error {
+func (a *hyperLogLog) AppendResult(dst *col.Values, group int32) error {
 	dst.AppendValue(integer(int64(math.Round(a.groups[group].estimate()))))
 	return nil
 }
 
-func (a *hyperLogLog) AppendState(dst []sql.Values) {
+func (a *hyperLogLog) AppendState(dst []col.Values) {
 	var b []byte
 	for _, c := range a.groups {
 		b = append(b[:0], c.registers...)
@@ -213,7 +213,7 @@ func (a *hyperLogLog) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *hyperLogLog) Merge(state []sql.Values, runs []Run) {
+func (a *hyperLogLog) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, nil) {
 		c, b := &a.groups[group], state[0].Bytes(i)
 		if len(b) == registerCount {

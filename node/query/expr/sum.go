@@ -5,6 +5,7 @@ import (
 	"math/bits"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -16,7 +17,7 @@ func bindCount(c *call, a *Aggregate) error {
 	if x := c.args[0]; x.isConstant && !x.isNull() {
 		a.Args = nil
 	}
-	a.Column, a.State = bigintType, []sql.Column{bigintType}
+	a.Column, a.State = bigintType, []col.Column{bigintType}
 	a.create = func() Accumulator { return &counter{} }
 	return nil
 }
@@ -24,8 +25,8 @@ func bindCount(c *call, a *Aggregate) error {
 // counter counts the values of its argument, or the rows if it has none.
 type counter struct{ states[int64] }
 
-func (a *counter) Add(_ []int64, args []sql.Values, runs []Run) error {
-	var nulls sql.Bitmap
+func (a *counter) Add(_ []int64, args []col.Values, runs []Run) error {
+	var nulls col.Bitmap
 	if len(args) > 0 {
 		nulls = args[0].Nulls
 	}
@@ -35,16 +36,16 @@ func (a *counter) Add(_ []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *counter) AppendResult(dst *sql.Values, group int32) error {
+func (a *counter) AppendResult(dst *col.Values, group int32) error {
 	dst.AppendInt(a.groups[group])
 	return nil
 }
 
-func (a *counter) AppendState(dst []sql.Values) {
+func (a *counter) AppendState(dst []col.Values) {
 	copy(alloc.Extend(dst[0].Memory, &dst[0].Ints, len(a.groups)), a.groups)
 }
 
-func (a *counter) Merge(state []sql.Values, runs []Run) {
+func (a *counter) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, nil) {
 		a.groups[group] += state[0].Ints[i]
 	}
@@ -60,12 +61,12 @@ func (a *counter) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSu
 }
 
 // sumType returns the type of a sum of values of type t.
-func sumType(t sql.Type) sql.Column {
+func sumType(t col.Type) col.Column {
 	switch {
 	case isFloat(t):
 		return doubleType
 	case isUnsigned(t):
-		return fixedType(sql.TypeUBigInt)
+		return fixedType(col.TypeUBigInt)
 	}
 	return bigintType
 }
@@ -78,10 +79,10 @@ func bindSum(c *call, a *Aggregate) error {
 		a.Column = doubleType
 	}
 	if isFloat(t) {
-		a.State = []sql.Column{bigintType, doubleType}
+		a.State = []col.Column{bigintType, doubleType}
 		a.create = func() Accumulator { return &floatSum{average: average} }
 	} else {
-		a.State = []sql.Column{bigintType, bigintType, bigintType}
+		a.State = []col.Column{bigintType, bigintType, bigintType}
 		a.create = func() Accumulator { return &intSum{call: c, average: average, signMask: signMask(t)} }
 	}
 	return nil
@@ -107,7 +108,7 @@ func sumFloats(values []float64) (sum float64) {
 	return sum
 }
 
-func (a *floatSum) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *floatSum) Add(_ []int64, args []col.Values, runs []Run) error {
 	values := args[0].Floats
 	for r := range denseRuns(runs, args[0].Nulls) {
 		a.groups[r.Group].add(int64(r.To-r.From), sumFloats(values[r.From:r.To]))
@@ -115,7 +116,7 @@ func (a *floatSum) Add(_ []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *floatSum) AppendResult(dst *sql.Values, group int32) error {
+func (a *floatSum) AppendResult(dst *col.Values, group int32) error {
 	t := a.groups[group]
 	if a.average {
 		t.sum /= float64(t.count)
@@ -124,7 +125,7 @@ func (a *floatSum) AppendResult(dst *sql.Values, group int32) error {
 	return nil
 }
 
-func (a *floatSum) AppendState(dst []sql.Values) {
+func (a *floatSum) AppendState(dst []col.Values) {
 	counts := alloc.Extend(dst[0].Memory, &dst[0].Ints, len(a.groups))
 	sums := alloc.Extend(dst[1].Memory, &dst[1].Floats, len(a.groups))
 	for i, t := range a.groups {
@@ -132,7 +133,7 @@ func (a *floatSum) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *floatSum) Merge(state []sql.Values, runs []Run) {
+func (a *floatSum) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, nil) {
 		a.groups[group].add(state[0].Ints[i], state[1].Floats[i])
 	}
@@ -149,13 +150,13 @@ func (a *floatSum) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnS
 }
 
 // narrow converts a sum of the first argument to its SQL type.
-func (c *call) narrow(sum int128) (sql.Value, error) {
+func (c *call) narrow(sum int128) (col.Value, error) {
 	t := sumType(c.args[0].Column.Type).Type
 	if sum != widen(sum.low, signMask(t)) {
-		return sql.Value{}, errorAt(c.source, errcode.OutOfRange,
+		return col.Value{}, errorAt(c.source, errcode.OutOfRange,
 			"Value out of range: "+sql.Brief(c.source)+" does not fit into "+t.String())
 	}
-	return sql.Value{Type: t, Int: sum.low}, nil
+	return col.Value{Type: t, Int: sum.low}, nil
 }
 
 // intSum computes SUM or AVG of integers. Sums have 128 bits, so that AVG is correct even if SUM
@@ -189,7 +190,7 @@ func sumInts(values []int64, signMask int64) (sum int128) {
 	return sum
 }
 
-func (a *intSum) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *intSum) Add(_ []int64, args []col.Values, runs []Run) error {
 	values, mask := args[0].Ints, a.signMask
 	for r := range denseRuns(runs, args[0].Nulls) {
 		a.groups[r.Group].add(int64(r.To-r.From), sumInts(values[r.From:r.To], mask))
@@ -197,7 +198,7 @@ func (a *intSum) Add(_ []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *intSum) AppendResult(dst *sql.Values, group int32) error {
+func (a *intSum) AppendResult(dst *col.Values, group int32) error {
 	t := a.groups[group]
 	if a.average {
 		appendIf(dst, t.count > 0, double(t.sum.float()/float64(t.count)))
@@ -208,7 +209,7 @@ func (a *intSum) AppendResult(dst *sql.Values, group int32) error {
 	return err
 }
 
-func (a *intSum) AppendState(dst []sql.Values) {
+func (a *intSum) AppendState(dst []col.Values) {
 	n := len(a.groups)
 	counts := alloc.Extend(dst[0].Memory, &dst[0].Ints, n)
 	highs := alloc.Extend(dst[1].Memory, &dst[1].Ints, n)
@@ -218,7 +219,7 @@ func (a *intSum) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *intSum) Merge(state []sql.Values, runs []Run) {
+func (a *intSum) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, nil) {
 		a.groups[group].add(state[0].Ints[i], int128{state[1].Ints[i], state[2].Ints[i]})
 	}
@@ -260,7 +261,7 @@ func (m moments) sampleDeviation() float64 { return math.Sqrt(m.sampleVariance()
 
 func bindDispersion(result func(moments) float64) aggregateFunc {
 	return func(_ *call, a *Aggregate) error {
-		a.Column, a.State = doubleType, []sql.Column{doubleType, doubleType, doubleType}
+		a.Column, a.State = doubleType, []col.Column{doubleType, doubleType, doubleType}
 		a.create = func() Accumulator { return &dispersion{result: result} }
 		return nil
 	}
@@ -272,7 +273,7 @@ type dispersion struct {
 	result func(moments) float64
 }
 
-func (a *dispersion) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *dispersion) Add(_ []int64, args []col.Values, runs []Run) error {
 	v := &args[0]
 	for r := range denseRuns(runs, v.Nulls) {
 		m, origin := moments{count: float64(r.To - r.From)}, floatAt(v, int(r.From))
@@ -289,12 +290,12 @@ func (a *dispersion) Add(_ []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *dispersion) AppendResult(dst *sql.Values, group int32) error {
+func (a *dispersion) AppendResult(dst *col.Values, group int32) error {
 	dst.AppendValue(finite(a.result(a.groups[group])))
 	return nil
 }
 
-func (a *dispersion) AppendState(dst []sql.Values) {
+func (a *dispersion) AppendState(dst []col.Values) {
 	for _, m := range a.groups {
 		for i, f := range [...]float64{m.count, m.mean, m.squares} {
 			dst[i].AppendFloat(f)
@@ -302,7 +303,7 @@ func (a *dispersion) AppendState(dst []sql.Values) {
 	}
 }
 
-func (a *dispersion) Merge(state []sql.Values, runs []Run) {
+func (a *dispersion) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, nil) {
 		a.groups[group].merge(moments{state[0].Floats[i], state[1].Floats[i], state[2].Floats[i]})
 	}

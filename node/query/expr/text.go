@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements the text functions. Positions count characters, starting at 1.
@@ -24,10 +24,10 @@ import (
 const maxTextBytes = 65517
 
 // textType returns the type of a computed text: NCHAR if an argument is one, and otherwise VARCHAR.
-func (c *call) textType(length int64) sql.Column {
+func (c *call) textType(length int64) col.Column {
 	column := varcharType(int(min(length, maxTextBytes)))
-	if slices.ContainsFunc(c.args, func(x *Expr) bool { return x.Column.Type == sql.TypeNChar }) {
-		column.Type = sql.TypeNChar
+	if slices.ContainsFunc(c.args, func(x *Expr) bool { return x.Column.Type == col.TypeNChar }) {
+		column.Type = col.TypeNChar
 	}
 	return column
 }
@@ -46,10 +46,10 @@ func charOffset(s string, n int) int {
 	return len(s)
 }
 
-func charLength(v []sql.Value) sql.Value { return integer(int64(utf8.RuneCountInString(v[0].Text))) }
+func charLength(v []col.Value) col.Value { return integer(int64(utf8.RuneCountInString(v[0].Text))) }
 
-func byteLength(v []sql.Value) sql.Value {
-	if v[0].Type == sql.TypeNChar { // TDengine stores UTF-32
+func byteLength(v []col.Value) col.Value {
+	if v[0].Type == col.TypeNChar { // TDengine stores UTF-32
 		return integer(4 * charLength(v).Int)
 	}
 	return integer(int64(len(v[0].Text)))
@@ -57,7 +57,7 @@ func byteLength(v []sql.Value) sql.Value {
 
 // swapCase changes the case of the ASCII letters from first to last.
 func swapCase(first, last byte) valueFunc {
-	return func(v []sql.Value) sql.Value {
+	return func(v []col.Value) col.Value {
 		s := []byte(v[0].Text)
 		for i, b := range s {
 			if b >= first && b <= last {
@@ -70,7 +70,7 @@ func swapCase(first, last byte) valueFunc {
 
 // trim applies each cut until it finds nothing more to remove.
 func trim(cuts ...func(s, affix string) (string, bool)) valueFunc {
-	return func(v []sql.Value) sql.Value {
+	return func(v []col.Value) col.Value {
 		s, affix := v[0].Text, " "
 		if len(v) > 1 {
 			affix = v[1].Text
@@ -95,7 +95,7 @@ func compileConcatWS(c *call) (*Expr, error) {
 	for i := range parts {
 		length += c.length(i + 1)
 	}
-	return c.apply(c.textType(length), func(v []sql.Value) sql.Value {
+	return c.apply(c.textType(length), func(v []col.Value) col.Value {
 		defer clear(parts)
 		size := len(v[0].Text) * (len(parts) - 1)
 		for i := range parts {
@@ -103,7 +103,7 @@ func compileConcatWS(c *call) (*Expr, error) {
 			size += len(parts[i])
 		}
 		if size > maxTextBytes {
-			return sql.Value{}
+			return col.Value{}
 		}
 		return text(strings.Join(parts, v[0].Text))
 	})
@@ -114,10 +114,10 @@ func compileRepeat(c *call) (*Expr, error) {
 	if n, ok := c.args[1].Constant(); ok {
 		most = max(asCount(n), 0)
 	}
-	return c.apply(c.textType(c.length(0)*int64(most)), func(v []sql.Value) sql.Value {
+	return c.apply(c.textType(c.length(0)*int64(most)), func(v []col.Value) col.Value {
 		n := max(asCount(v[1]), 0)
 		if int64(n)*int64(len(v[0].Text)) > maxTextBytes {
-			return sql.Value{}
+			return col.Value{}
 		}
 		return text(strings.Repeat(v[0].Text, n))
 	})
@@ -126,19 +126,19 @@ func compileRepeat(c *call) (*Expr, error) {
 func compileReplace(c *call) (*Expr, error) {
 	shortest := int64(max(utf8.RuneCountInString(c.args[1].value.Text), 1)) // of a match
 	length := c.length(0) + c.length(0)/shortest*max(c.length(2)-shortest, 0)
-	return c.apply(c.textType(length), func(v []sql.Value) sql.Value {
+	return c.apply(c.textType(length), func(v []col.Value) col.Value {
 		s, from, to := v[0].Text, v[1].Text, v[2].Text
 		if from == "" {
 			return v[0]
 		}
 		if int64(len(s))+int64(strings.Count(s, from))*int64(len(to)-len(from)) > maxTextBytes {
-			return sql.Value{}
+			return col.Value{}
 		}
 		return text(strings.ReplaceAll(s, from, to))
 	})
 }
 
-func substring(v []sql.Value) sql.Value {
+func substring(v []col.Value) col.Value {
 	s, start := v[0].Text, asCount(v[1])
 	if start < 0 {
 		start += utf8.RuneCountInString(s) + 1
@@ -153,7 +153,7 @@ func substring(v []sql.Value) sql.Value {
 	return text(s)
 }
 
-func substringIndex(v []sql.Value) sql.Value {
+func substringIndex(v []col.Value) col.Value {
 	s, delimiter, n := v[0].Text, v[1].Text, asCount(v[2])
 	if n == 0 || delimiter == "" {
 		return text("")
@@ -175,7 +175,7 @@ func substringIndex(v []sql.Value) sql.Value {
 	return text(s[:len(s)-len(rest)-len(delimiter)])
 }
 
-func position(v []sql.Value) sql.Value {
+func position(v []col.Value) col.Value {
 	before, _, found := strings.Cut(v[1].Text, v[0].Text)
 	if !found {
 		return integer(0)
@@ -183,7 +183,7 @@ func position(v []sql.Value) sql.Value {
 	return integer(int64(utf8.RuneCountInString(before)) + 1)
 }
 
-func firstByte(v []sql.Value) sql.Value {
+func firstByte(v []col.Value) col.Value {
 	if v[0].Text == "" {
 		return integer(0)
 	}
@@ -191,7 +191,7 @@ func firstByte(v []sql.Value) sql.Value {
 }
 
 func compileChar(c *call) (*Expr, error) {
-	return c.perValue(varcharType(4*len(c.args)), c.args, func(v []sql.Value) sql.Value {
+	return c.perValue(varcharType(4*len(c.args)), c.args, func(v []col.Value) col.Value {
 		var s []byte
 		for _, code := range v {
 			if !code.IsNull() {
@@ -207,7 +207,7 @@ func compileChar(c *call) (*Expr, error) {
 func hexDigest(newHash func() hash.Hash) scalarFunc {
 	return func(c *call) (*Expr, error) {
 		h := newHash()
-		return c.apply(varcharType(2*h.Size()), func(v []sql.Value) sql.Value {
+		return c.apply(varcharType(2*h.Size()), func(v []col.Value) col.Value {
 			h.Reset()
 			h.Write([]byte(v[0].Text))
 			return text(hex.EncodeToString(h.Sum(nil)))
@@ -220,22 +220,22 @@ func compileSHA2(c *call) (*Expr, error) {
 	return hexDigest(hashes[c.option(1, 256)])(c)
 }
 
-func checksum(v []sql.Value) sql.Value {
+func checksum(v []col.Value) col.Value {
 	return integer(int64(crc32.ChecksumIEEE([]byte(formatValue(v[0])))))
 }
 
 func compileToBase64(c *call) (*Expr, error) {
 	length := base64.StdEncoding.EncodedLen(textBytes(c.args[0].Column))
-	return c.apply(varcharType(min(length, maxTextBytes)), func(v []sql.Value) sql.Value {
+	return c.apply(varcharType(min(length, maxTextBytes)), func(v []col.Value) col.Value {
 		return text(base64.StdEncoding.EncodeToString([]byte(v[0].Text)))
 	})
 }
 
 func compileFromBase64(c *call) (*Expr, error) {
-	return c.apply(varcharType(c.args[0].Column.Length), func(v []sql.Value) sql.Value {
+	return c.apply(varcharType(c.args[0].Column.Length), func(v []col.Value) col.Value {
 		s, err := base64.StdEncoding.DecodeString(v[0].Text)
 		if err != nil {
-			return sql.Value{}
+			return col.Value{}
 		}
 		return text(string(s))
 	})

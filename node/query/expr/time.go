@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -15,26 +16,26 @@ import (
 func (env *Env) localTime(ts int64) time.Time { return env.Precision.Time(ts).In(env.Time.Zone) }
 
 // textToTime returns the timestamp that s denotes, or NULL.
-func (env *Env) textToTime(s string) sql.Value {
+func (env *Env) textToTime(s string) col.Value {
 	ts, err := sql.ParseTime(s, env.Time.Zone, env.Precision)
 	if err != nil {
-		return sql.Value{}
+		return col.Value{}
 	}
 	return timestamp(ts)
 }
 
 // readTimes returns a node that reads a time from the text that textOf makes of args, which were compiled from e.
 // A text that is no time gives NULL. So does a local time that occurs twice or never, but as a constant it is an error.
-func (env *Env) readTimes(e sql.Expr, column sql.Column, args []*Expr, textOf func([]sql.Value) string) (*Expr, error) {
+func (env *Env) readTimes(e sql.Expr, column col.Column, args []*Expr, textOf func([]col.Value) string) (*Expr, error) {
 	if slices.ContainsFunc(args, func(x *Expr) bool { return !x.isConstant }) {
-		return env.strict(column, args, func(v []sql.Value) sql.Value { return env.textToTime(textOf(v)) }), nil
+		return env.strict(column, args, func(v []col.Value) col.Value { return env.textToTime(textOf(v)) }), nil
 	}
 
 	var refusal error
-	result := env.strict(column, args, func(v []sql.Value) sql.Value {
+	result := env.strict(column, args, func(v []col.Value) col.Value {
 		s := textOf(v)
 		if _, err := sql.ParseStamp(s, env.Time.Zone, env.Precision); err != nil {
-			return sql.Value{}
+			return col.Value{}
 		}
 		var ts int64
 		ts, refusal = env.Time.For(e).ParseTime(s, env.Precision)
@@ -43,7 +44,7 @@ func (env *Env) readTimes(e sql.Expr, column sql.Column, args []*Expr, textOf fu
 	return result, refusal
 }
 
-func firstText(v []sql.Value) string { return v[0].Text }
+func firstText(v []col.Value) string { return v[0].Text }
 
 // compileShift compiles e, which is base plus or minus d. A literal base is converted to a timestamp.
 func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*Expr, error) {
@@ -62,7 +63,7 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 		}
 		return c.arithmetic(e, e.Op, x, y)
 	}
-	if x.Column.Type != sql.TypeTimestamp {
+	if x.Column.Type != col.TypeTimestamp {
 		return nil, invalid(e, errcode.ValueType, "a duration can only be added to or subtracted from a time or a number")
 	}
 
@@ -75,10 +76,10 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 	}
 
 	// Months and years have no fixed length, so each row needs the calendar.
-	return c.strict(timestampType, []*Expr{x}, func(v []sql.Value) sql.Value {
+	return c.strict(timestampType, []*Expr{x}, func(v []col.Value) col.Value {
 		ts, err := c.Time.Add(v[0].Int, d, e.Op == sql.OpSub, c.Precision)
 		if err != nil {
-			return sql.Value{}
+			return col.Value{}
 		}
 		return timestamp(ts)
 	}), nil
@@ -107,16 +108,16 @@ func compileTimezone(c *call) (*Expr, error) {
 
 func compileTimeDiff(c *call) (*Expr, error) {
 	unit, difference := c.option(2, 1), c.intArithmetic(bigintType, sql.OpSub, c.args[0], c.args[1])
-	return c.strict(bigintType, []*Expr{difference}, func(v []sql.Value) sql.Value { return integer(v[0].Int / unit) }), nil
+	return c.strict(bigintType, []*Expr{difference}, func(v []col.Value) col.Value { return integer(v[0].Int / unit) }), nil
 }
 
 func compileTimeTruncate(c *call) (*Expr, error) {
 	p, unit := c.Precision, c.option(1, 1)
 	floor := func(ts int64) int64 { return ts - ts%unit - unit*bit(ts%unit < 0) }
 	if c.option(2, 1) == 0 || unit%int64(24*time.Hour/p.Unit()) != 0 {
-		return c.apply(timestampType, func(v []sql.Value) sql.Value { return timestamp(floor(v[0].Int)) })
+		return c.apply(timestampType, func(v []col.Value) col.Value { return timestamp(floor(v[0].Int)) })
 	}
-	return c.apply(timestampType, func(v []sql.Value) sql.Value {
+	return c.apply(timestampType, func(v []col.Value) col.Value {
 		_, offset := c.localTime(v[0].Int).Zone()
 		wall := floor(v[0].Int + int64(offset)*int64(time.Second/p.Unit()))
 		return timestamp(p.Of(sql.FirstInstant(p.Time(wall), c.Time.Zone)))
@@ -135,7 +136,7 @@ func compileToISO8601(c *call) (*Expr, error) {
 			return nil, c.invalidValue("the zone must be Z, ±hh, ±hhmm or ±hh:mm")
 		}
 	}
-	return c.apply(varcharType(64), func(v []sql.Value) sql.Value {
+	return c.apply(varcharType(64), func(v []col.Value) col.Value {
 		return text(c.Precision.Time(v[0].Int).In(zone).Format(layout) + suffix)
 	})
 }
@@ -159,13 +160,13 @@ func compileToUnixTimestamp(c *call) (*Expr, error) {
 }
 
 func compileDate(c *call) (*Expr, error) {
-	return c.apply(varcharType(16), func(v []sql.Value) sql.Value { return text(c.localTime(v[0].Int).Format(time.DateOnly)) })
+	return c.apply(varcharType(16), func(v []col.Value) col.Value { return text(c.localTime(v[0].Int).Format(time.DateOnly)) })
 }
 
 // datePart implements a function that returns a number for a local time.
 func datePart(f func(time.Time) int) scalarFunc {
 	return func(c *call) (*Expr, error) {
-		return c.apply(bigintType, func(v []sql.Value) sql.Value { return integer(int64(f(c.localTime(v[0].Int)))) })
+		return c.apply(bigintType, func(v []col.Value) col.Value { return integer(int64(f(c.localTime(v[0].Int)))) })
 	}
 }
 

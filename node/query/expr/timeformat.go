@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements TO_CHAR and TO_TIMESTAMP, which share one table of patterns.
@@ -87,7 +87,7 @@ func nextElement(format string) (p *timePattern, element, rest string) {
 func compileToChar(c *call) (*Expr, error) {
 	const expansion = 5 // at most: "ns" prints nine digits
 	column := varcharType(min(expansion*c.args[1].Column.Length, maxTextBytes))
-	return c.apply(column, func(v []sql.Value) sql.Value { return text(formatTime(c.localTime(v[0].Int), v[1].Text)) })
+	return c.apply(column, func(v []col.Value) col.Value { return text(formatTime(c.localTime(v[0].Int), v[1].Text)) })
 }
 
 func formatTime(t time.Time, format string) string {
@@ -162,7 +162,7 @@ func (p *timePattern) read(s string) (n int, rest string, ok bool) {
 }
 
 func compileToTimestamp(c *call) (*Expr, error) {
-	return c.readTimes(c.source, timestampType, c.args, func(v []sql.Value) string {
+	return c.readTimes(c.source, timestampType, c.args, func(v []col.Value) string {
 		fields, ok := readTimeFields(v[0].Text, v[1].Text)
 		if !ok {
 			return ""

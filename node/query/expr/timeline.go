@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file implements the aggregates that treat a group as a curve over time.
@@ -44,7 +44,7 @@ func bindTWA(c *call, a *Aggregate) error {
 	return nil
 }
 
-func (a *timeWeighted) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *timeWeighted) Add(times []int64, args []col.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
 		c, p := &a.groups[group], point{times[i], floatAt(&args[0], i)}
 		switch {
@@ -74,7 +74,7 @@ func (a *timeWeighted) Extend(group, previous, next int32, start, end int64) {
 	}
 }
 
-func (a *timeWeighted) AppendResult(dst *sql.Values, group int32) error {
+func (a *timeWeighted) AppendResult(dst *col.Values, group int32) error {
 	c := &a.groups[group]
 	mean := c.last.value
 	if c.duration > 0 {
@@ -97,17 +97,17 @@ type span struct {
 }
 
 func bindElapsed(c *call, a *Aggregate) error {
-	a.Column, a.State, a.NeedsTime = doubleType, []sql.Column{timestampType, timestampType}, true
+	a.Column, a.State, a.NeedsTime = doubleType, []col.Column{timestampType, timestampType}, true
 	a.create = func() Accumulator { return &elapsed{unit: c.option(1, 1)} }
 	return nil
 }
 
-func (a *elapsed) Add(_ []int64, args []sql.Values, runs []Run) error {
-	a.Merge([]sql.Values{args[0], args[0]}, runs)
+func (a *elapsed) Add(_ []int64, args []col.Values, runs []Run) error {
+	a.Merge([]col.Values{args[0], args[0]}, runs)
 	return nil
 }
 
-func (a *elapsed) Merge(state []sql.Values, runs []Run) {
+func (a *elapsed) Merge(state []col.Values, runs []Run) {
 	for r := range denseRuns(runs, state[0].Nulls) {
 		s, first, last := &a.groups[r.Group], slices.Min(state[0].Ints[r.From:r.To]), slices.Max(state[1].Ints[r.From:r.To])
 		if s.valid {
@@ -117,7 +117,7 @@ func (a *elapsed) Merge(state []sql.Values, runs []Run) {
 	}
 }
 
-func (a *elapsed) AppendState(dst []sql.Values) {
+func (a *elapsed) AppendState(dst []col.Values) {
 	for _, s := range a.groups {
 		appendIf(&dst[0], s.valid, timestamp(s.first))
 		appendIf(&dst[1], s.valid, timestamp(s.last))
@@ -136,7 +136,7 @@ func (a *elapsed) Extend(group, previous, next int32, start, end int64) {
 	}
 }
 
-func (a *elapsed) AppendResult(dst *sql.Values, group int32) error {
+func (a *elapsed) AppendResult(dst *col.Values, group int32) error {
 	s := a.groups[group]
 	appendIf(dst, s.valid, double(float64(s.last-s.first+s.extension)/float64(a.unit)))
 	return nil
@@ -158,26 +158,26 @@ func (v *valueTimes) add(ts int64) {
 
 func bindPreviousTime(_ *call, a *Aggregate) error {
 	a.Column = timestampType
-	a.State = []sql.Column{timestampType}
+	a.State = []col.Column{timestampType}
 	a.NeedsTime = true
 	a.create = func() Accumulator { return &previousTime{} }
 	return nil
 }
 
-func (a *previousTime) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *previousTime) Add(times []int64, args []col.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
 		a.groups[group].add(times[i])
 	}
 	return nil
 }
 
-func (a *previousTime) Merge(state []sql.Values, runs []Run) {
+func (a *previousTime) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, state[0].Nulls) {
 		a.groups[group].add(state[0].Ints[i])
 	}
 }
 
-func (a *previousTime) AppendState(dst []sql.Values) {
+func (a *previousTime) AppendState(dst []col.Values) {
 	for _, v := range a.groups {
 		appendIf(&dst[0], v.hasLast, timestamp(v.last))
 	}
@@ -192,7 +192,7 @@ func (a *previousTime) Extend(group, previous, _ int32, _, _ int64) {
 	}
 }
 
-func (a *previousTime) AppendResult(dst *sql.Values, group int32) error {
+func (a *previousTime) AppendResult(dst *col.Values, group int32) error {
 	v := a.groups[group]
 	appendIf(dst, v.hasPrevious, timestamp(v.previous))
 	return nil
@@ -206,7 +206,7 @@ type instantRate struct {
 
 type lastRate struct {
 	time  int64
-	value sql.Value // NULL if the group is empty
+	value col.Value // NULL if the group is empty
 	rate  float64
 }
 
@@ -216,7 +216,7 @@ func bindIRate(c *call, a *Aggregate) error {
 	return nil
 }
 
-func (a *instantRate) Add(times []int64, args []sql.Values, runs []Run) error {
+func (a *instantRate) Add(times []int64, args []col.Values, runs []Run) error {
 	second := float64(time.Second / a.call.Precision.Unit())
 	for group, i := range eachRow(runs, args[0].Nulls) {
 		last, v := &a.groups[group], args[0].Value(i)
@@ -235,7 +235,7 @@ func (a *instantRate) Add(times []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
-func (a *instantRate) AppendResult(dst *sql.Values, group int32) error {
+func (a *instantRate) AppendResult(dst *col.Values, group int32) error {
 	appendIf(dst, !a.groups[group].value.IsNull(), finite(a.groups[group].rate))
 	return nil
 }
@@ -257,7 +257,7 @@ func bindLeastSquares(c *call, a *Aggregate) error {
 	return nil
 }
 
-func (a *regression) Add(_ []int64, args []sql.Values, runs []Run) error {
+func (a *regression) Add(_ []int64, args []col.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
 		t := &a.groups[group]
 		delta := floatAt(&args[0], i) - t.mean
@@ -267,7 +267,7 @@ func (a *regression) Add(_ []int64, args []sql.Values, runs []Run) error {
 }
 
 // AppendResult keeps TDengine's spelling of "slope", because clients parse the text.
-func (a *regression) AppendResult(dst *sql.Values, group int32) error {
+func (a *regression) AppendResult(dst *col.Values, group int32) error {
 	t := a.groups[group]
 	squares := t.count * (t.count*t.count - 1) / 12 // the squared deviations of 0, 1, ..., count-1
 	slope := t.comoment / squares / a.step

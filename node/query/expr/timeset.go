@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -117,7 +118,7 @@ func (env *Env) searchTimes(s timeSet) *timeSet {
 		return spanAround(spans, ts)
 	}
 
-	s.test = env.node(boolType, []*Expr{s.input}, func(out *sql.Values, b *Batch) {
+	s.test = env.node(boolType, []*Expr{s.input}, func(out *col.Values, b *Batch) {
 		v, dst := set.input.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		around, inside := timeSpan{first: 1}, false // empty; most rows lie in the same span or gap as the one before
 		for i, ts := range v.Ints[:len(dst)] {
@@ -128,7 +129,7 @@ func (env *Env) searchTimes(s timeSet) *timeSet {
 		}
 		copyNulls(out, v)
 	})
-	s.test.mayMatch = rangeFilter(s.input, func(low, high sql.Value) bool {
+	s.test.mayMatch = rangeFilter(s.input, func(low, high col.Value) bool {
 		around, inside := search(low.Int)
 		return inside || high.Int > around.last
 	})

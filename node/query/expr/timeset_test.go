@@ -8,19 +8,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // someTimes returns a batch with the timestamps a and b and the number v. Each has NULLs.
-func someTimes(rng *rand.Rand, t sql.Type) *Batch {
+func someTimes(rng *rand.Rand, t col.Type) *Batch {
 	b := &Batch{Rows: 48}
-	for _, c := range []sql.Column{{Name: "a", Type: t}, {Name: "b", Type: t}, {Name: "v", Type: sql.TypeBigInt}} {
-		v := sql.Values{Column: c}
+	for _, c := range []col.Column{{Name: "a", Type: t}, {Name: "b", Type: t}, {Name: "v", Type: col.TypeBigInt}} {
+		v := col.Values{Column: c}
 		for row := range int64(b.Rows) {
 			ts := []int64{row, row, row, row, rng.Int64N(48), math.MinInt64, math.MaxInt64}[rng.IntN(7)]
-			appendIf(&v, rng.IntN(10) > 0, sql.Value{Type: c.Type, Int: ts})
+			appendIf(&v, rng.IntN(10) > 0, col.Value{Type: c.Type, Int: ts})
 		}
 		b.Columns = append(b.Columns, v)
 	}
@@ -52,7 +52,7 @@ func someTimeCondition(rng *rand.Rand, depth int) string {
 // Comparisons of BIGINT columns are evaluated one by one, so they are the oracle.
 func TestTimeSetsAgreeWithComparisons(t *testing.T) {
 	seed := seeds.For(t)
-	times, numbers := someTimes(rand.New(rand.NewPCG(seed, 0)), sql.TypeTimestamp), someTimes(rand.New(rand.NewPCG(seed, 0)), sql.TypeBigInt)
+	times, numbers := someTimes(rand.New(rand.NewPCG(seed, 0)), col.TypeTimestamp), someTimes(rand.New(rand.NewPCG(seed, 0)), col.TypeBigInt)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	for range 600 {
 		text := someTimeCondition(rng, 1+rng.IntN(3))
@@ -72,7 +72,7 @@ func TestTimeSetsAgreeWithComparisons(t *testing.T) {
 
 // The buffers for each row show how many nodes are evaluated.
 func TestMoreTimeRangesNeedNoMoreNodes(t *testing.T) {
-	b := someTimes(rand.New(rand.NewPCG(1, 1)), sql.TypeTimestamp)
+	b := someTimes(rand.New(rand.NewPCG(1, 1)), col.TypeTimestamp)
 	for _, term := range []string{" OR a >= 1 AND a < 5", " OR a = 7", " AND a NOT BETWEEN 1 AND 5", " AND NOT (a > 1 AND a < 5)"} {
 		rowBytes := func(terms int) int {
 			return must(testEnv().Compile(parse("v > 0"+strings.Repeat(term, terms)), b.scope)).RowBytes()

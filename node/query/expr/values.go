@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
@@ -16,43 +16,43 @@ import (
 
 // The result types.
 var (
-	boolType      = fixedType(sql.TypeBool)
-	bigintType    = fixedType(sql.TypeBigInt)
-	doubleType    = fixedType(sql.TypeDouble)
-	timestampType = fixedType(sql.TypeTimestamp)
+	boolType      = fixedType(col.TypeBool)
+	bigintType    = fixedType(col.TypeBigInt)
+	doubleType    = fixedType(col.TypeDouble)
+	timestampType = fixedType(col.TypeTimestamp)
 )
 
-func fixedType(t sql.Type) sql.Column   { return sql.Column{Type: t, Length: t.Width()} }
-func varcharType(length int) sql.Column { return sql.Column{Type: sql.TypeVarchar, Length: length} }
+func fixedType(t col.Type) col.Column   { return col.Column{Type: t, Length: t.Width()} }
+func varcharType(length int) col.Column { return col.Column{Type: col.TypeVarchar, Length: length} }
 
-func text(s string) sql.Value      { return sql.Value{Type: sql.TypeVarchar, Text: s} }
-func integer(n int64) sql.Value    { return sql.Value{Type: sql.TypeBigInt, Int: n} }
-func double(f float64) sql.Value   { return sql.Value{Type: sql.TypeDouble, Float: f} }
-func timestamp(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
+func text(s string) col.Value      { return col.Value{Type: col.TypeVarchar, Text: s} }
+func integer(n int64) col.Value    { return col.Value{Type: col.TypeBigInt, Int: n} }
+func double(f float64) col.Value   { return col.Value{Type: col.TypeDouble, Float: f} }
+func timestamp(ts int64) col.Value { return col.Value{Type: col.TypeTimestamp, Int: ts} }
 
 // finite returns f as a DOUBLE, or NULL if f is infinite or NaN.
-func finite(f float64) sql.Value {
+func finite(f float64) col.Value {
 	if !isFinite(f) {
-		return sql.Value{}
+		return col.Value{}
 	}
 	return double(f)
 }
 
-func scalarValue(t sql.Type, s block.Scalar) sql.Value {
-	return sql.Value{Type: t, Int: s.Int, Float: s.Float, Text: s.Text}
+func scalarValue(t col.Type, s block.Scalar) col.Value {
+	return col.Value{Type: t, Int: s.Int, Float: s.Float, Text: s.Text}
 }
 
 func isFinite(f float64) bool    { return math.Abs(f) <= math.MaxFloat64 }
-func isBytes(t sql.Type) bool    { return t.Storage() == sql.StoreBytes }
-func isFloat(t sql.Type) bool    { return t.Storage() == sql.StoreFloats }
-func isText(t sql.Type) bool     { return t == sql.TypeVarchar || t == sql.TypeNChar }
-func isUnsigned(t sql.Type) bool { return t >= sql.TypeUTinyInt && t <= sql.TypeUBigInt }
+func isBytes(t col.Type) bool    { return t.Storage() == col.StoreBytes }
+func isFloat(t col.Type) bool    { return t.Storage() == col.StoreFloats }
+func isText(t col.Type) bool     { return t == col.TypeVarchar || t == col.TypeNChar }
+func isUnsigned(t col.Type) bool { return t >= col.TypeUTinyInt && t <= col.TypeUBigInt }
 
 // number is the element type of a column with a fixed-size type.
 type number interface{ int64 | float64 }
 
 // numbers returns the slice of v that holds elements of type T.
-func numbers[T number](v *sql.Values) *[]T {
+func numbers[T number](v *col.Values) *[]T {
 	if ints, ok := any(&v.Ints).(*[]T); ok {
 		return ints
 	}
@@ -60,36 +60,36 @@ func numbers[T number](v *sql.Values) *[]T {
 }
 
 // Number converts v to a float64. It returns false for NULL and text.
-func Number(v sql.Value) (float64, bool) { return asFloat(v), !v.IsNull() && !isBytes(v.Type) }
+func Number(v col.Value) (float64, bool) { return asFloat(v), !v.IsNull() && !isBytes(v.Type) }
 
 // asFloat converts a number to a float64.
-func asFloat(v sql.Value) float64 {
+func asFloat(v col.Value) float64 {
 	switch v.Type {
-	case sql.TypeFloat, sql.TypeDouble:
+	case col.TypeFloat, col.TypeDouble:
 		return v.Float
-	case sql.TypeUBigInt:
+	case col.TypeUBigInt:
 		return float64(uint64(v.Int))
 	}
 	return float64(v.Int)
 }
 
 // floatAt returns a value of a column of numbers as a float64.
-func floatAt(v *sql.Values, row int) float64 {
+func floatAt(v *col.Values, row int) float64 {
 	switch v.Type {
-	case sql.TypeFloat, sql.TypeDouble:
+	case col.TypeFloat, col.TypeDouble:
 		return v.Floats[row]
-	case sql.TypeUBigInt:
+	case col.TypeUBigInt:
 		return float64(uint64(v.Ints[row]))
 	}
 	return float64(v.Ints[row])
 }
 
 // copyAsFloats fills dst with floatAt of the rows of v that begin at from.
-func copyAsFloats(dst []float64, v *sql.Values, from int) {
+func copyAsFloats(dst []float64, v *col.Values, from int) {
 	switch v.Type {
-	case sql.TypeFloat, sql.TypeDouble:
+	case col.TypeFloat, col.TypeDouble:
 		copy(dst, v.Floats[from:])
-	case sql.TypeUBigInt:
+	case col.TypeUBigInt:
 		for i, n := range v.Ints[from:][:len(dst)] {
 			dst[i] = float64(uint64(n))
 		}
@@ -101,7 +101,7 @@ func copyAsFloats(dst []float64, v *sql.Values, from int) {
 }
 
 // asCount converts a number to a count or a position. It saturates far beyond the length of any text.
-func asCount(v sql.Value) int {
+func asCount(v col.Value) int {
 	const limit = 1 << 29
 	return int(truncate(max(-limit, min(asFloat(v), limit))).low)
 }
@@ -110,23 +110,23 @@ func asCount(v sql.Value) int {
 const maxJSONBytes = 16 << 10
 
 // Width returns the most bytes that a value of a column takes in a batch.
-func Width(c sql.Column) int { return 8 + textBytes(c) }
+func Width(c col.Column) int { return 8 + textBytes(c) }
 
 // textBytes returns the most bytes of text in a value of a column.
-func textBytes(c sql.Column) int {
+func textBytes(c col.Column) int {
 	switch {
 	case !isBytes(c.Type):
 		return 0
-	case c.Type == sql.TypeJSON:
+	case c.Type == col.TypeJSON:
 		return maxJSONBytes
-	case c.Type == sql.TypeNChar:
+	case c.Type == col.TypeNChar:
 		return utf8.UTFMax * c.Length
 	}
 	return c.Length
 }
 
 // Gather appends the given rows of src to dst, which has the same storage class.
-func Gather[Row int32 | uint8](dst, src *sql.Values, rows []Row) {
+func Gather[Row int32 | uint8](dst, src *col.Values, rows []Row) {
 	if len(src.Nulls) > 0 {
 		at := dst.Len()
 		for i, row := range rows {
@@ -136,11 +136,11 @@ func Gather[Row int32 | uint8](dst, src *sql.Values, rows []Row) {
 		}
 	}
 	switch src.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		gather(alloc.Extend(dst.Memory, &dst.Ints, len(rows)), src.Ints, rows)
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		gather(alloc.Extend(dst.Memory, &dst.Floats, len(rows)), src.Floats, rows)
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		gatherTexts(dst, src, rows)
 	default:
 		dst.AppendNulls(len(rows))
@@ -153,7 +153,7 @@ func gather[T any, Row int32 | uint8](dst, src []T, rows []Row) {
 	}
 }
 
-func gatherTexts[Row int32 | uint8](dst, src *sql.Values, rows []Row) {
+func gatherTexts[Row int32 | uint8](dst, src *col.Values, rows []Row) {
 	if len(dst.Ends) == 0 && src.HasCodes() {
 		gather(alloc.Extend(dst.Memory, &dst.Codes, len(rows)), src.Codes, rows)
 	}
@@ -170,13 +170,13 @@ func gatherTexts[Row int32 | uint8](dst, src *sql.Values, rows []Row) {
 }
 
 // Repeat appends n copies of v, which is NULL or has the storage class of dst.
-func Repeat(dst *sql.Values, v sql.Value, n int) {
+func Repeat(dst *col.Values, v col.Value, n int) {
 	switch v.Type.Storage() {
-	case sql.StoreInts:
+	case col.StoreInts:
 		fill(alloc.Extend(dst.Memory, &dst.Ints, n), v.Int)
-	case sql.StoreFloats:
+	case col.StoreFloats:
 		fill(alloc.Extend(dst.Memory, &dst.Floats, n), v.Float)
-	case sql.StoreBytes:
+	case col.StoreBytes:
 		if len(dst.Ends) == 0 {
 			clear(alloc.Extend(dst.Memory, &dst.Codes, n))
 		}
@@ -193,7 +193,7 @@ func fill[T any](dst []T, v T) {
 }
 
 // Keep stores v in *dst, and charges its text in place of the one that it replaces.
-func Keep(m *alloc.Allocator, dst *sql.Value, v sql.Value) {
+func Keep(m *alloc.Allocator, dst *col.Value, v col.Value) {
 	if len(v.Text) != len(dst.Text) {
 		m.Charge(int64(len(v.Text)))
 		m.Free(int64(len(dst.Text)))
@@ -226,24 +226,24 @@ func Sort[T any](list []T, cancelled func() bool, compare func(a, b T) int) {
 // AppendKey appends a key for one value of v. The keys of a column sort bytewise like its values,
 // with NULL first, and equal values have equal keys. No key is a prefix of another, so keys can be
 // concatenated. dst must be nil or come from m.
-func AppendKey(m *alloc.Allocator, dst []byte, v *sql.Values, row int) []byte {
+func AppendKey(m *alloc.Allocator, dst []byte, v *col.Values, row int) []byte {
 	const fixedBytes = 18 // the key of a JSON number, which is the longest
 	room := fixedBytes
 	if row < len(v.Ends) {
 		room += 2 * len(v.Bytes(row)) // each byte may be escaped
 	}
 	dst = alloc.Grow(m, dst, room)
-	if v.Type == sql.TypeNull || v.Nulls.Get(row) {
+	if v.Type == col.TypeNull || v.Nulls.Get(row) {
 		return append(dst, 0)
 	}
 	switch dst = append(dst, 1); {
-	case v.Type == sql.TypeJSON:
+	case v.Type == col.TypeJSON:
 		return appendJSONKey(dst, v.Bytes(row))
 	case isBytes(v.Type):
 		return appendTextKey(dst, v.Bytes(row))
 	case isFloat(v.Type):
 		return appendFloatKey(dst, v.Floats[row])
-	case v.Type == sql.TypeUBigInt:
+	case v.Type == col.TypeUBigInt:
 		return binary.BigEndian.AppendUint64(dst, uint64(v.Ints[row]))
 	}
 	return appendIntKey(dst, v.Ints[row])
@@ -281,11 +281,11 @@ func appendTextKey(dst, s []byte) []byte {
 func appendJSONKey(dst, raw []byte) []byte {
 	v := jsonScalar(string(raw))
 	switch dst = append(dst, byte(jsonKind(v.Type))); v.Type {
-	case sql.TypeNull:
+	case col.TypeNull:
 		return appendTextKey(dst, raw)
-	case sql.TypeVarchar:
+	case col.TypeVarchar:
 		return appendTextKey(dst, []byte(v.Text))
-	case sql.TypeDouble:
+	case col.TypeDouble:
 		return appendIntKey(appendFloatKey(dst, v.Float), 0)
 	}
 	rounded := asFloat(v) // the rounding error distinguishes large integers

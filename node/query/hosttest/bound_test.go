@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/test/support/bubble"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
@@ -16,21 +16,21 @@ import (
 // boundValues has, for each type, a value as a literal and as a driver binds it, and a close neighbour.
 var boundValues = []struct {
 	declaration, literal, neighbour string
-	boundAs                         sql.Type
+	boundAs                         col.Type
 	bound                           any
 }{
-	{"FLOAT", "0.1", "0.10000001", sql.TypeFloat, float32(0.1)},
-	{"FLOAT", "3.14159265", "3.141593", sql.TypeDouble, 3.14159265},
-	{"FLOAT", "0.7", "0.6999999", sql.TypeDouble, float64(float32(0.7))},
-	{"DOUBLE", "0.1", "0.10000000000000002", sql.TypeDouble, 0.1},
-	{"TINYINT", "-128", "-127", sql.TypeTinyInt, int8(-128)},
-	{"BIGINT", "9007199254740993.0", "9007199254740992", sql.TypeBigInt, int64(1<<53 + 1)},
-	{"BIGINT", "4611686018427387904", "4611686018427387905", sql.TypeDouble, float64(1 << 62)},
-	{"BIGINT UNSIGNED", "'18446744073709551615'", "18446744073709551614", sql.TypeUBigInt, uint64(1<<64 - 1)},
-	{"BOOL", "'true'", "false", sql.TypeBool, true},
-	{"TIMESTAMP", "'2026-03-01 08:00:00+02'", "1772344800001", sql.TypeTimestamp, int64(1772344800000)},
-	{"NCHAR(9)", `'ö''\\'`, "'ö'", sql.TypeNChar, []byte(`ö'\`)},
-	{"VARBINARY(9)", `'\x00ff'`, `'\x00'`, sql.TypeVarBinary, []byte{0, 255}},
+	{"FLOAT", "0.1", "0.10000001", col.TypeFloat, float32(0.1)},
+	{"FLOAT", "3.14159265", "3.141593", col.TypeDouble, 3.14159265},
+	{"FLOAT", "0.7", "0.6999999", col.TypeDouble, float64(float32(0.7))},
+	{"DOUBLE", "0.1", "0.10000000000000002", col.TypeDouble, 0.1},
+	{"TINYINT", "-128", "-127", col.TypeTinyInt, int8(-128)},
+	{"BIGINT", "9007199254740993.0", "9007199254740992", col.TypeBigInt, int64(1<<53 + 1)},
+	{"BIGINT", "4611686018427387904", "4611686018427387905", col.TypeDouble, float64(1 << 62)},
+	{"BIGINT UNSIGNED", "'18446744073709551615'", "18446744073709551614", col.TypeUBigInt, uint64(1<<64 - 1)},
+	{"BOOL", "'true'", "false", col.TypeBool, true},
+	{"TIMESTAMP", "'2026-03-01 08:00:00+02'", "1772344800001", col.TypeTimestamp, int64(1772344800000)},
+	{"NCHAR(9)", `'ö''\\'`, "'ö'", col.TypeNChar, []byte(`ö'\`)},
+	{"VARBINARY(9)", `'\x00ff'`, `'\x00'`, col.TypeVarBinary, []byte{0, 255}},
 }
 
 // TestBoundEqualsLiteral checks that a bound parameter instead of a literal does not change a result,
@@ -68,7 +68,7 @@ func TestBoundEqualsLiteral(t *testing.T) {
 						}
 					}
 				}
-				if v.boundAs == sql.TypeFloat || v.boundAs == sql.TypeTimestamp {
+				if v.boundAs == col.TypeFloat || v.boundAs == col.TypeTimestamp {
 					if !bytes.Equal(withBound("SELECT ? FROM $t_a"), withLiteral("SELECT v FROM $t_a")) {
 						t.Errorf("a bound %s has lost its type", v.boundAs)
 					}
@@ -84,7 +84,7 @@ func TestBoundEqualsLiteral(t *testing.T) {
 }
 
 // execBound runs a statement with the same value for all its placeholders.
-func execBound(conn wstest.Conn, text string, typ sql.Type, value []byte) wstest.Response {
+func execBound(conn wstest.Conn, text string, typ col.Type, value []byte) wstest.Response {
 	size := uint32(len(value))
 	count := strings.Count(text, "?")
 	vectors := bytes.Repeat(wstest.Pack([]uint32{22 + size, uint32(typ), 1}, []byte{0, 1}, size, size, value), count)

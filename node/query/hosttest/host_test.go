@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
@@ -142,13 +142,13 @@ func answer(ctx context.Context, e *query.Engine, s access.Session, statement st
 	return strings.Join(rows, ", "), err
 }
 
-func formatCell(v sql.Value) string {
+func formatCell(v col.Value) string {
 	switch {
-	case v.Type.Storage() == sql.StoreBytes:
+	case v.Type.Storage() == col.StoreBytes:
 		return v.Text
-	case v.Type.Storage() == sql.StoreFloats:
+	case v.Type.Storage() == col.StoreFloats:
 		return strconv.FormatFloat(v.Float, 'g', 6, 64)
-	case v.Type == sql.TypeBool:
+	case v.Type == col.TypeBool:
 		return fmt.Sprint(v.Int)
 	}
 	return v.SQL()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -306,13 +307,13 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 			return nil, errorf(errcode.SessionColumn, "SESSION takes the timestamp column, not %s", sql.Brief(w.Column))
 		}
 	case sql.WindowState:
-		if f := q.src.fieldOf(q.windowInputs[0]); f != nil && f.Type.Storage() == sql.StoreFloats {
+		if f := q.src.fieldOf(q.windowInputs[0]); f != nil && f.Type.Storage() == col.StoreFloats {
 			return nil, errorf(errcode.StateType, "STATE_WINDOW takes no %s column: use CAST or CASE", f.Type)
 		}
 		s.Inputs = inputs.addAll(q.windowInputs)
 	case sql.WindowEvent:
 		for _, e := range q.windowInputs { // AND TRUE makes a BOOL of any condition
-			s.Inputs = append(s.Inputs, inputs.add(and([]sql.Expr{e, &sql.Literal{Value: sql.Bool(true)}})))
+			s.Inputs = append(s.Inputs, inputs.add(and([]sql.Expr{e, &sql.Literal{Value: col.Bool(true)}})))
 		}
 	case sql.WindowCount:
 		if w.Step < 1 || w.Step > w.Count || w.Count/w.Step > exec.MaxOverlap {
@@ -352,8 +353,8 @@ func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (st
 
 // filling converts the values of FILL(VALUE, ...), one for each element of targets.
 // targets are indexes in columns. Other columns are filled with NULL.
-func (p *planner) filling(mode sql.Fill, values []sql.Expr, columns []sql.Column, targets []int) (exec.Filling, error) {
-	f := exec.Filling{Mode: mode, Values: make([]sql.Value, len(columns))}
+func (p *planner) filling(mode sql.Fill, values []sql.Expr, columns []col.Column, targets []int) (exec.Filling, error) {
+	f := exec.Filling{Mode: mode, Values: make([]col.Value, len(columns))}
 	if len(values) > 0 && len(values) != len(targets) {
 		return f, errorf(errcode.ValueType, "Filled values number mismatch: FILL has %d values for %d columns", len(values), len(targets))
 	}

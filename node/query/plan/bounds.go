@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -70,7 +71,7 @@ func comparedSides(e sql.Expr) []sql.Expr {
 
 func (c boundChecker) isTimeField(e sql.Expr) bool {
 	f := c.src.fieldOf(e)
-	return f != nil && f.Type == sql.TypeTimestamp
+	return f != nil && f.Type == col.TypeTimestamp
 }
 
 // isTimeOfRow reports whether e is a timestamp that depends on a timestamp column or tag.
@@ -79,7 +80,7 @@ func (c boundChecker) isTimeOfRow(e sql.Expr) bool {
 		return false
 	}
 	compiled, err := c.env.Compile(e, c.src.scope)
-	return err == nil && compiled.Column.Type == sql.TypeTimestamp // the caller's compilation reports an error
+	return err == nil && compiled.Column.Type == col.TypeTimestamp // the caller's compilation reports an error
 }
 
 // checkBound checks the form and the value of one side of a comparison.

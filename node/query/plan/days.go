@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -32,13 +33,13 @@ func (p *planner) withDaysFolded(e sql.Expr) sql.Expr {
 			return nil
 		}
 		value, _ := constant(p.env, e)
-		if value.Type != sql.TypeTimestamp {
+		if value.Type != col.TypeTimestamp {
 			return nil
 		}
 		if fixed, _ := constant(&onLeader, e); fixed == value {
 			return e
 		}
-		timestamp := sql.Column{Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}
+		timestamp := col.Column{Type: col.TypeTimestamp, Length: col.TypeTimestamp.Width()}
 		return &sql.Call{Name: "cast", Args: []sql.Expr{integer(value.Int)}, Type: timestamp}
 	})
 }

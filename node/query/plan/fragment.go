@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -137,10 +138,10 @@ func newLeafBuilder(env *expr.Env, src *source) *leafBuilder {
 // scopeOver returns a scope that appends each field to list when it is first used.
 func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 	indexes := map[*field]int{}
-	return func(e sql.Expr) (int, sql.Column, error) {
+	return func(e sql.Expr) (int, col.Column, error) {
 		f := b.src.fieldOf(e)
 		if f == nil {
-			return -1, sql.Column{}, nil
+			return -1, col.Column{}, nil
 		}
 		if _, ok := indexes[f]; !ok {
 			used := f.Field

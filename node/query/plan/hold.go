@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -226,10 +227,10 @@ func (p *planner) compileHeld(call *exec.HeldCall, x sql.Expr, src *source, keys
 		call.Columns = append(call.Columns, src.fieldOf(column).Column)
 	}
 	inputs := slices.Concat(keys, []sql.Expr{src.time}, columns)
-	call.X, err = p.env.Compile(x, func(e sql.Expr) (int, sql.Column, error) {
+	call.X, err = p.env.Compile(x, func(e sql.Expr) (int, col.Column, error) {
 		f := src.fieldOf(e)
 		if f == nil {
-			return -1, sql.Column{}, nil
+			return -1, col.Column{}, nil
 		}
 		return slices.IndexFunc(inputs, func(input sql.Expr) bool { return src.fieldOf(input) == f }), f.Column, nil
 	})

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -143,9 +144,9 @@ func (p *planner) addJoinKey(condition sql.Expr, left, right *joinSide) bool {
 	}
 	t := left.typeOf(p.env, x)
 	switch {
-	case t == sql.TypeNull || t == sql.TypeJSON || t != right.typeOf(p.env, y):
+	case t == col.TypeNull || t == col.TypeJSON || t != right.typeOf(p.env, y):
 		return false
-	case t == sql.TypeTimestamp && left.key == nil:
+	case t == col.TypeTimestamp && left.key == nil:
 		left.key, right.key = x, y
 	default:
 		left.keys, right.keys = append(left.keys, x), append(right.keys, y)
@@ -154,10 +155,10 @@ func (p *planner) addJoinKey(condition sql.Expr, left, right *joinSide) bool {
 }
 
 // typeOf returns the type of e, or TypeNull unless it is a valid expression of this side.
-func (s *joinSide) typeOf(env *expr.Env, e sql.Expr) sql.Type {
+func (s *joinSide) typeOf(env *expr.Env, e sql.Expr) col.Type {
 	compiled, err := env.Compile(e, s.scope)
 	if err != nil || !s.owns(e) {
-		return sql.TypeNull
+		return col.TypeNull
 	}
 	return compiled.Column.Type
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -8,7 +9,7 @@ import (
 
 // ListedNames returns the only names that a condition on a system table allows in a column that holds the
 // names of tables. They are sorted. The result is nil if the condition, which may be nil, allows any name.
-func ListedNames(env *expr.Env, where sql.Expr, column sql.Column) []string {
+func ListedNames(env *expr.Env, where sql.Expr, column col.Column) []string {
 	src := newSource(env.Memory, []field{{ref: fieldRef{name: column.Name}, Field: exec.Field{Column: column, Kind: exec.FieldTableName}}})
 	var leaf exec.Leaf
 	for _, c := range conjuncts(nil, where) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -96,7 +97,7 @@ func (p *planner) countColumns(n int) error {
 	return nil
 }
 
-func checkWidth(columns []sql.Column) error {
+func checkWidth(columns []col.Column) error {
 	if width := exec.RowWidth(columns); width > maxRowWidth {
 		return invalid("a row of the result may take %d bytes, and the limit is %d: select fewer or shorter columns", width, maxRowWidth)
 	}
@@ -166,11 +167,11 @@ type stage struct {
 }
 
 // scope lets an expression use the columns of the stage.
-func (s stage) scope(e sql.Expr) (int, sql.Column, error) {
+func (s stage) scope(e sql.Expr) (int, col.Column, error) {
 	if i := s.holds.index(e); i >= 0 {
 		return i, s.Columns[i], nil
 	}
-	return -1, sql.Column{}, nil
+	return -1, col.Column{}, nil
 }
 
 func compileAll(env *expr.Env, exprs []sql.Expr, scope expr.Scope) (compiled []*expr.Expr, err error) {
@@ -304,4 +305,4 @@ func dissect(env *expr.Env, exprs []sql.Expr, kind expr.Kind, known *exprList) (
 	return found, names
 }
 
-func integer(n int64) sql.Expr { return &sql.Literal{Value: sql.Value{Type: sql.TypeBigInt, Int: n}} }
+func integer(n int64) sql.Expr { return &sql.Literal{Value: col.Value{Type: col.TypeBigInt, Int: n}} }

@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 )
@@ -159,7 +160,7 @@ func (q *query) mayFilterBy(item sql.Expr) bool {
 
 // hasOneForm reports whether equal values of a type are identical. A condition can tell -0 from 0, and the
 // JSON number 1.0 from 1, although they fall into one group.
-func hasOneForm(t sql.Type) bool { return t.Storage() != sql.StoreFloats && t != sql.TypeJSON }
+func hasOneForm(t col.Type) bool { return t.Storage() != col.StoreFloats && t != col.TypeJSON }
 
 // appendWindowRange appends the time range of the rows in the windows whose _wstart and _wend may pass d.
 func (p *planner) appendWindowRange(q *query, conditions []sql.Expr, d demand) []sql.Expr {
@@ -182,7 +183,7 @@ func (p *planner) appendWindowRange(q *query, conditions []sql.Expr, d demand) [
 }
 
 // unite returns the rows of a UNION for a demand. Duplicates are removed among the first distinct queries.
-func (p *planner) unite(queries []*relation, columns []sql.Column, distinct int, d demand) (narrowed, error) {
+func (p *planner) unite(queries []*relation, columns []col.Column, distinct int, d demand) (narrowed, error) {
 	if distinct > 0 {
 		d.columns = exec.Indexes(0, len(columns))
 	}
@@ -197,7 +198,7 @@ func (p *planner) unite(queries []*relation, columns []sql.Column, distinct int,
 		}
 		inputs = append(inputs, n.only(d.columns))
 	}
-	var kept []sql.Column
+	var kept []col.Column
 	for _, column := range d.columns {
 		kept = append(kept, columns[column])
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -58,7 +59,7 @@ func isDoubleQuoted(e sql.Expr) bool {
 
 func isString(e sql.Expr) bool {
 	l, ok := e.(*sql.Literal)
-	return ok && l.Value.Type == sql.TypeVarchar
+	return ok && l.Value.Type == col.TypeVarchar
 }
 
 // isName reports whether e names a column, a tag or all of them.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -42,7 +43,7 @@ type query struct {
 }
 
 // pseudoColumns returns the resolved expressions for columns that an operator produces.
-func pseudoColumns(columns []sql.Column) []sql.Expr {
+func pseudoColumns(columns []col.Column) []sql.Expr {
 	exprs := make([]sql.Expr, len(columns))
 	for i, c := range columns {
 		exprs[i] = &sql.Call{Name: c.Name}
@@ -175,7 +176,7 @@ func (r *resolver) addItem(item sql.Item) {
 // addHeldFigures adds a call like c for each number and boolean among the columns of star.
 func (r *resolver) addHeldFigures(c *sql.Call, star *sql.Star) {
 	isSignal := func(f *field) bool {
-		hasMean := f.Type.Numeric() || f.Type == sql.TypeBool
+		hasMean := f.Type.Numeric() || f.Type == col.TypeBool
 		return hasMean && !f.hidden && !f.perTable()
 	}
 	for _, f := range r.expand(star, isSignal) {
@@ -224,7 +225,7 @@ func (r *resolver) keys(exprs []sql.Expr) []sql.Expr {
 func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
 	l, ok := e.(*sql.Literal)
 	switch {
-	case !ok || l.Value.Type != sql.TypeBigInt:
+	case !ok || l.Value.Type != col.TypeBigInt:
 		return r.expr(e, in)
 	case l.Value.Int < 1 || l.Value.Int > int64(len(r.q.items)):
 		return r.fail(errorf(errcode.Position, "There is no column %d in a select list of %d", l.Value.Int, len(r.q.items)))
@@ -405,7 +406,7 @@ func (r *resolver) field(ref *sql.Ref) sql.Expr {
 // implicit resolves a name that no table or item declares.
 func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	src, span := r.q.src, r.q.span
-	bound := func(n int64, known bool, t sql.Type) sql.Expr {
+	bound := func(n int64, known bool, t col.Type) sql.Expr {
 		if !r.spanKnown {
 			return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid pseudo column: %s is not allowed in WHERE or ON", ref.Name))
 		}
@@ -413,7 +414,7 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 		if !known {
 			value = &sql.Literal{}
 		}
-		return &sql.Call{Name: "cast", Args: []sql.Expr{value}, Type: sql.Column{Type: t, Length: t.Width()}}
+		return &sql.Call{Name: "cast", Args: []sql.Expr{value}, Type: col.Column{Type: t, Length: t.Width()}}
 	}
 
 	switch ref.Name {
@@ -427,11 +428,11 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 			}
 		}
 	case "_qstart":
-		return bound(span.From, span.From != math.MinInt64, sql.TypeTimestamp)
+		return bound(span.From, span.From != math.MinInt64, col.TypeTimestamp)
 	case "_qend":
-		return bound(span.To-1, span.To != math.MaxInt64, sql.TypeTimestamp)
+		return bound(span.To-1, span.To != math.MaxInt64, col.TypeTimestamp)
 	case "_qduration":
-		return bound(span.To-1-span.From, span.From != math.MinInt64 && span.To != math.MaxInt64, sql.TypeBigInt)
+		return bound(span.To-1-span.From, span.From != math.MinInt64 && span.To != math.MaxInt64, col.TypeBigInt)
 	case "_wstart", "_wend", "_wduration":
 		return r.fail(errorAt(ref.Pos, errcode.NoWindow,
 			"Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -68,7 +69,7 @@ func isOffset(e sql.Expr) bool {
 	case sql.Duration:
 		return true
 	case *sql.Literal:
-		return e.Value.Type == sql.TypeBigInt
+		return e.Value.Type == col.TypeBigInt
 	}
 	return false
 }
@@ -187,9 +188,9 @@ func (q *query) canHide(own sql.Expr, timings []timing) bool {
 
 // literalRowTime returns the row time of a SELECT without FROM. Its constants have no origin, so the
 // row has a time only if it names one.
-func literalRowTime(columns []sql.Column) rowTime {
+func literalRowTime(columns []col.Column) rowTime {
 	t := rowTime{time: -1, timings: make([]timing, len(columns))}
-	isNamed := func(c sql.Column) bool { return c.Name == timeAlias && c.Type == sql.TypeTimestamp }
+	isNamed := func(c col.Column) bool { return c.Name == timeAlias && c.Type == col.TypeTimestamp }
 	if i := slices.IndexFunc(columns, isNamed); i >= 0 {
 		t.time, t.timings[i] = i, exactTime
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -37,13 +38,13 @@ func TestPlans(t *testing.T) {
 }
 
 var (
-	meterColumns = []sql.Column{
-		{Name: "ts", Type: sql.TypeTimestamp, Length: 8},
-		{Name: "v", Type: sql.TypeDouble, Length: 8},
-		{Name: "state", Type: sql.TypeInt, Length: 4},
-		{Name: "serviced", Type: sql.TypeTimestamp, Length: 8},
+	meterColumns = []col.Column{
+		{Name: "ts", Type: col.TypeTimestamp, Length: 8},
+		{Name: "v", Type: col.TypeDouble, Length: 8},
+		{Name: "state", Type: col.TypeInt, Length: 4},
+		{Name: "serviced", Type: col.TypeTimestamp, Length: 8},
 	}
-	meterTags = []sql.Column{{Name: "site", Type: sql.TypeVarchar, Length: 16}, {Name: "line", Type: sql.TypeInt, Length: 4}}
+	meterTags = []col.Column{{Name: "site", Type: col.TypeVarchar, Length: 16}, {Name: "line", Type: col.TypeInt, Length: 4}}
 
 	schemas = map[string]route.Schema{
 		"meters": {Columns: meterColumns, Tags: meterTags, Super: true},

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -20,7 +21,7 @@ import (
 // relation is a planned SELECT.
 type relation struct {
 	*exec.Node
-	columns []sql.Column // those of Node, with their names
+	columns []col.Column // those of Node, with their names
 	items   []sql.Expr   // the expression of each column
 	rowTime              // for a query that uses this one in FROM
 	// narrow plans the relation again, for a reader that needs only a part of it. It replaces Node.
@@ -28,7 +29,7 @@ type relation struct {
 }
 
 // selected returns the columns without a hidden row time.
-func (r *relation) selected() []sql.Column {
+func (r *relation) selected() []col.Column {
 	if r.hiddenTime {
 		return r.columns[:r.time]
 	}
@@ -263,7 +264,7 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 		}
 	}
 
-	var columns []sql.Column
+	var columns []col.Column
 	var queries []*relation
 	for _, u := range s.Unions {
 		r, err := p.query(u.Query, nested && distinct == 0) // a hidden time would make equal rows differ
@@ -289,7 +290,7 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 }
 
 // commonColumns widens the columns of the earlier queries of a UNION for those of the next one.
-func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
+func commonColumns(columns, next []col.Column) ([]col.Column, error) {
 	if columns == nil {
 		return next, nil
 	}
@@ -309,7 +310,7 @@ func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
 }
 
 // narrowColumns applies expr.NarrowType to each column of a UNION.
-func (p *planner) narrowColumns(columns []sql.Column, queries []*relation) {
+func (p *planner) narrowColumns(columns []col.Column, queries []*relation) {
 	alternatives := make([]expr.Alternative, len(queries))
 	for i := range columns {
 		for j, r := range queries {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -200,7 +201,7 @@ func (p *planner) interpArguments(c *sql.Call) (value sql.Expr, skipNull bool, e
 		return c.Args[0], false, nil
 	}
 	option, _ := constant(p.env, c.Args[1])
-	if option.Type != sql.TypeBigInt || option.Int != 0 && option.Int != 1 {
+	if option.Type != col.TypeBigInt || option.Int != 0 && option.Int != 1 {
 		return nil, false, errorAt(c.Pos, errcode.ArgumentValue, "Invalid parameter value: the second argument of interp() must be 0 or 1")
 	}
 	return c.Args[0], option.Int == 1, nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -92,11 +93,11 @@ func (s *source) indexOf(e sql.Expr) int {
 }
 
 // scope gives the types of the fields. It maps them all to the first column of a batch.
-func (s *source) scope(e sql.Expr) (int, sql.Column, error) {
+func (s *source) scope(e sql.Expr) (int, col.Column, error) {
 	if f := s.fieldOf(e); f != nil {
 		return 0, f.Column, nil
 	}
-	return -1, sql.Column{}, nil
+	return -1, col.Column{}, nil
 }
 
 // perTable reports whether the expressions have one value for all rows of a stored table.
@@ -198,7 +199,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 
 // usedColumns returns the columns of t that a statement may refer to, without the timestamp. It omits
 // others only if t has many, so that planning does not depend on their number.
-func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []sql.Column {
+func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []col.Column {
 	finder := t.Finder()
 	if finder == nil {
 		return t.Columns[1:]
@@ -236,7 +237,7 @@ func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []sql.Colu
 
 	slices.Sort(indexes)
 	indexes = slices.Compact(indexes)
-	columns := alloc.Make[sql.Column](m, len(indexes))
+	columns := alloc.Make[col.Column](m, len(indexes))
 	for j, i := range indexes {
 		columns[j] = t.Columns[i]
 	}
@@ -259,7 +260,7 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 	newField := func(f exec.Field, hidden bool) field {
 		return field{Field: f, qualifiers: qualifiers, ref: fieldRef{prefix, f.Name}, hidden: hidden}
 	}
-	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
+	add := func(kind exec.FieldKind, hidden bool, columns ...col.Column) {
 		for i, c := range columns {
 			fields = append(fields, newField(exec.Field{Column: c, Kind: kind, Index: i}, hidden))
 		}
@@ -270,7 +271,7 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 	add(exec.FieldColumn, false, used...)
 	add(exec.FieldTag, !t.Super, t.Tags...)
 	if !slices.ContainsFunc(fields, func(f field) bool { return f.Name == "tbname" }) {
-		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
+		name := col.Column{Name: "tbname", Type: col.TypeVarchar, Length: catalog.MaxNameBytes}
 		fields = slices.Insert(fields, 1+len(used), newField(exec.Field{Column: name, Kind: exec.FieldTableName}, true))
 	}
 	if t.Merged {
@@ -296,7 +297,7 @@ func (p *planner) subquery(q *sql.Select, qualifiers []sql.TableName, prefix str
 }
 
 // derived returns a source for rows that the coordinator has.
-func (p *planner) derived(columns []sql.Column, qualifiers []sql.TableName, prefix string, rows func(demand) (narrowed, error)) *source {
+func (p *planner) derived(columns []col.Column, qualifiers []sql.TableName, prefix string, rows func(demand) (narrowed, error)) *source {
 	fields := alloc.Make[field](p.env.Memory, len(columns))
 	for i, c := range columns {
 		fields[i] = field{Field: exec.Field{Column: c, Kind: exec.FieldColumn}, qualifiers: qualifiers, ref: fieldRef{prefix, c.Name}}

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -161,13 +163,13 @@ func comparedRange(env *expr.Env, op sql.Op, limit sql.Expr) (span block.Range, 
 }
 
 // constant returns the value of e, and false unless it is a valid constant expression.
-func constant(env *expr.Env, e sql.Expr) (sql.Value, bool) {
+func constant(env *expr.Env, e sql.Expr) (col.Value, bool) {
 	if l, ok := e.(*sql.Literal); ok {
 		return l.Value, true
 	}
 	compiled, err := env.Compile(e, nil)
 	if err != nil {
-		return sql.Value{}, false
+		return col.Value{}, false
 	}
 	return compiled.Constant()
 }
@@ -181,13 +183,13 @@ func constantTime(env *expr.Env, e sql.Expr) (ts int64, ok bool, err error) {
 	l, isLiteral := e.(*sql.Literal)
 	if !isLiteral {
 		v, _ := constant(env, e)
-		if math.Abs(v.Float) >= 1<<53 || v.Type == sql.TypeJSON { // arithmetic is exact only below 2^53
+		if math.Abs(v.Float) >= 1<<53 || v.Type == col.TypeJSON { // arithmetic is exact only below 2^53
 			return 0, false, nil
 		}
 		l = &sql.Literal{Value: v}
 	}
-	v, err := env.Time.Comparand(l, sql.TypeTimestamp, env.Precision)
-	isTime := v.Type == sql.TypeTimestamp || v.Type == sql.TypeBigInt
+	v, err := env.Time.Comparand(l, col.TypeTimestamp, env.Precision)
+	isTime := v.Type == col.TypeTimestamp || v.Type == col.TypeBigInt
 	return v.Int, isTime && err == nil, err
 }
 
@@ -241,20 +243,20 @@ func narrowBySubject(env *expr.Env, leaf *exec.Leaf, src *source, condition sql.
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key})
 	}
 	subject, literals := alternatives(env.Memory, condition, nil)
-	values := alloc.Make[sql.Value](env.Memory, len(literals))
+	values := alloc.Make[col.Value](env.Memory, len(literals))
 	for i, l := range literals {
 		values[i] = l.Value
 	}
 	tag, key := jsonMember(src, subject, sql.OpKey)
 	switch f := src.fieldOf(subject); {
-	case key != "" && !slices.ContainsFunc(values, func(v sql.Value) bool { return v.Type == sql.TypeUBigInt }):
+	case key != "" && !slices.ContainsFunc(values, func(v col.Value) bool { return v.Type == col.TypeUBigInt }):
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key, Values: values})
 	case f == nil || !convertForIndex(env, values, literals, f.Type):
 	case f.Kind == exec.FieldTag:
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: f.Name, Values: values})
 	case f.Kind == exec.FieldTableName && leaf.Names == nil:
 		for _, v := range values {
-			leaf.Names = alloc.Append(env.Memory, leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
+			leaf.Names = alloc.Append(env.Memory, leaf.Names, printable.Truncate(v.Text, catalog.MaxNameBytes))
 		}
 		slices.Sort(leaf.Names)
 		leaf.Names = slices.Compact(leaf.Names)
@@ -274,7 +276,7 @@ func jsonMember(src *source, e sql.Expr, op sql.Op) (tag, key string) {
 
 // convertForIndex sets values to the literals as a tag of type t stores them. It returns false if =
 // could be true for a stored value that differs from the result.
-func convertForIndex(env *expr.Env, values []sql.Value, literals []*sql.Literal, t sql.Type) bool {
+func convertForIndex(env *expr.Env, values []col.Value, literals []*sql.Literal, t col.Type) bool {
 	for i, l := range literals {
 		v, err := env.Time.Comparand(l, t, env.Precision)
 		if err != nil || v.Type.Storage() != t.Storage() {
@@ -282,5 +284,5 @@ func convertForIndex(env *expr.Env, values []sql.Value, literals []*sql.Literal,
 		}
 		values[i] = v
 	}
-	return t != sql.TypeJSON
+	return t != col.TypeJSON
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/prometheus/promql"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -22,7 +23,7 @@ type reducer struct {
 	route.Sampling
 	function    *function // nil if the points are samples
 	rangeMillis int64
-	precision   sql.Precision
+	precision   col.Precision
 	hasBits     bool // the input has a third column
 	memory      *alloc.Allocator
 
@@ -46,7 +47,7 @@ const (
 	windowWork = maxWork / maxRowPoints
 )
 
-func newReducer(m *alloc.Allocator, in []sql.Column, s route.Sampling, p sql.Precision) (*reducer, error) {
+func newReducer(m *alloc.Allocator, in []col.Column, s route.Sampling, p col.Precision) (*reducer, error) {
 	if !isInput(in) {
 		return nil, exec.ErrAltered
 	}
@@ -68,15 +69,15 @@ func newReducer(m *alloc.Allocator, in []sql.Column, s route.Sampling, p sql.Pre
 	return r, nil
 }
 
-func isInput(columns []sql.Column) bool {
-	if len(columns) < 2 || columns[0].Type != sql.TypeTimestamp || !IsValue(columns[1].Type) {
+func isInput(columns []col.Column) bool {
+	if len(columns) < 2 || columns[0].Type != col.TypeTimestamp || !IsValue(columns[1].Type) {
 		return false
 	}
-	return len(columns) == 2 || columns[2].Type == sql.TypeUBigInt
+	return len(columns) == 2 || columns[2].Type == col.TypeUBigInt
 }
 
 // IsValue reports whether a column of type t can hold the values of samples.
-func IsValue(t sql.Type) bool { return t.Numeric() || t == sql.TypeBool }
+func IsValue(t col.Type) bool { return t.Numeric() || t == col.TypeBool }
 
 // endFrom returns the first end of a window at or after t. It may be after r.Last.
 func (r *reducer) endFrom(t int64) int64 {
@@ -147,8 +148,8 @@ func (r *reducer) End(emit exec.EmitUpTo) error {
 	return r.flush(emit)
 }
 
-func (r *reducer) timesOf(column *sql.Values, rows int) []int64 {
-	if r.precision == sql.Millisecond {
+func (r *reducer) timesOf(column *col.Values, rows int) []int64 {
+	if r.precision == col.Millisecond {
 		return column.Ints[:rows]
 	}
 	r.times = alloc.Grow(r.memory, r.times[:0], rows)
@@ -158,13 +159,13 @@ func (r *reducer) timesOf(column *sql.Values, rows int) []int64 {
 	return r.times
 }
 
-func (r *reducer) valuesOf(column *sql.Values, rows int) []float64 {
-	if column.Type.Storage() == sql.StoreFloats {
+func (r *reducer) valuesOf(column *col.Values, rows int) []float64 {
+	if column.Type.Storage() == col.StoreFloats {
 		return column.Floats[:rows]
 	}
 	r.values = alloc.Grow(r.memory, r.values[:0], rows)
 	for _, n := range column.Ints[:rows] {
-		if column.Type == sql.TypeUBigInt {
+		if column.Type == col.TypeUBigInt {
 			r.values = append(r.values, float64(uint64(n)))
 		} else {
 			r.values = append(r.values, float64(n))
@@ -183,7 +184,7 @@ func (r *reducer) extendWindow(times []int64, values []float64, rows *exec.Batch
 	if r.first > len(r.samples)/2 {
 		r.samples, r.first = slices.Delete(r.samples, 0, r.first), 0
 	}
-	if nulls := rows.Columns[1].Nulls; len(nulls) == 0 && r.precision == sql.Millisecond { // the usual case
+	if nulls := rows.Columns[1].Nulls; len(nulls) == 0 && r.precision == col.Millisecond { // the usual case
 		added := alloc.Extend(r.memory, &r.samples, n)
 		for i := range added {
 			added[i] = promql.FPoint{T: times[i], F: values[i]}

@@ -27,7 +27,7 @@ import (
 	"github.com/prometheus/prometheus/promql"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -40,9 +40,9 @@ const (
 
 // Columns are those of the output. A row has the name of a table and some of its points, for AppendPoints.
 // The rows of a table are in time order.
-var Columns = []sql.Column{
-	{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes},
-	{Name: "points", Type: sql.TypeVarBinary, Length: maxRowPoints * pointBytes},
+var Columns = []col.Column{
+	{Name: "tbname", Type: col.TypeVarchar, Length: catalog.MaxNameBytes},
+	{Name: "points", Type: col.TypeVarBinary, Length: maxRowPoints * pointBytes},
 }
 
 func appendEncoded(b []byte, p promql.FPoint) []byte {
@@ -74,10 +74,10 @@ const MaxMillis = 9e12
 func clamp(millis int64) int64 { return min(max(millis, -MaxMillis), MaxMillis) }
 
 // Timestamp returns the first timestamp of a millisecond.
-func Timestamp(millis int64, p sql.Precision) int64 { return p.Of(time.UnixMilli(clamp(millis))) }
+func Timestamp(millis int64, p col.Precision) int64 { return p.Of(time.UnixMilli(clamp(millis))) }
 
 // Attach makes the leaf of a super table return the points of s.Tables in place of its rows. It allocates from m.
-func Attach(m *alloc.Allocator, leaf *exec.Leaf, s route.Sampling, p sql.Precision) error {
+func Attach(m *alloc.Allocator, leaf *exec.Leaf, s route.Sampling, p col.Precision) error {
 	r, err := newReducer(m, leaf.Columns, s, p)
 	if err != nil {
 		return err

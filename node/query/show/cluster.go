@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -25,7 +27,7 @@ import (
 // for a database that is unknown here, contact the mnode leader.
 
 // formatAge formats the age of a row. A negative age means never.
-func formatAge(age time.Duration) sql.Value {
+func formatAge(age time.Duration) col.Value {
 	switch {
 	case age < 0:
 		return text("never")
@@ -39,8 +41,8 @@ var seenColumn = varchar("seen", 16)
 
 func (l *Lister) showDnodes() *route.Part {
 	o := l.config.Cluster.Overview()
-	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
-		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
+	t := route.NewPart(column("id", col.TypeSmallInt), varchar("end_point", 134), column("vnodes", col.TypeSmallInt),
+		column("cores", col.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", col.TypeTimestamp),
 		varchar("offline reason", 1024), varchar("version", 64), seenColumn, varchar("labels", 80))
 	add := func(d *status.DnodeRow) {
 		state := d.Status.String()
@@ -62,7 +64,7 @@ func (l *Lister) showDnodes() *route.Part {
 }
 
 func (l *Lister) showArbitrators() *route.Part {
-	t := route.NewPart(varchar("end_point", 134), varchar("role", 6), varchar("status", 10), column("votes", sql.TypeInt),
+	t := route.NewPart(varchar("end_point", 134), varchar("role", 6), varchar("status", 10), column("votes", col.TypeInt),
 		varchar("connected_dnodes", 1024), varchar("directory", 8), varchar("reason", 1024))
 	for _, a := range l.config.Cluster.Overview().Arbitrators {
 		t.AddRow(text(a.EndPoint), text(a.Role), text(a.Status.String()), integer(int64(a.Groups)),
@@ -72,8 +74,8 @@ func (l *Lister) showArbitrators() *route.Part {
 }
 
 func (l *Lister) showMnodes() *route.Part {
-	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
-		column("role_time", sql.TypeTimestamp), column("create_time", sql.TypeTimestamp), seenColumn)
+	t := route.NewPart(column("id", col.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
+		column("role_time", col.TypeTimestamp), column("create_time", col.TypeTimestamp), seenColumn)
 	failovers := l.config.Cluster.Failovers()
 	for _, m := range l.config.Cluster.Overview().Mnodes {
 		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()),
@@ -116,22 +118,22 @@ func (l *Lister) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 		}
 	}
 
-	columns := []sql.Column{
-		column("vgId", sql.TypeInt), column("tables", sql.TypeInt), varchar("status", 10), column("onlines", sql.TypeInt),
+	columns := []col.Column{
+		column("vgId", col.TypeInt), column("tables", col.TypeInt), varchar("status", 10), column("onlines", col.TypeInt),
 	}
 	for i := range replicas {
-		columns = append(columns, column(fmt.Sprintf("v%d_dnode", i+1), sql.TypeSmallInt), varchar(fmt.Sprintf("v%d_status", i+1), 9))
+		columns = append(columns, column(fmt.Sprintf("v%d_dnode", i+1), col.TypeSmallInt), varchar(fmt.Sprintf("v%d_status", i+1), 9))
 	}
 	t := route.NewPart(append(columns, varchar("mode", 12), varchar("arbitrator", 9), varchar("db_name", 64),
 		varchar("waits_for", 256), varchar("snapshot_progress", 64), seenColumn)...)
 
 	for _, g := range rows {
-		row := []sql.Value{integer(int64(g.Group)), integer(g.Tables), text(g.Status.String()), integer(int64(g.Onlines))}
+		row := []col.Value{integer(int64(g.Group)), integer(g.Tables), text(g.Status.String()), integer(int64(g.Onlines))}
 		for i := range replicas {
 			if i < len(g.Members) {
 				row = append(row, integer(int64(g.Members[i].Dnode)), text(g.Members[i].Role.String()))
 			} else {
-				row = append(row, sql.Value{}, sql.Value{})
+				row = append(row, col.Value{}, col.Value{})
 			}
 		}
 		t.AddRow(append(row, modeOrNull(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database),
@@ -143,15 +145,15 @@ func (l *Lister) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 // showVnodes lists the replicas on one dnode or, if only is zero, on all. The columns and roles are
 // those of TDengine 3. The two times are not recorded, and are always NULL.
 func (l *Lister) showVnodes(s access.Session, only id.Host) *route.Part {
-	t := route.NewPart(column("dnode_id", sql.TypeInt), column("vgroup_id", sql.TypeInt), databaseName, varchar("status", 9),
-		column("role_time", sql.TypeTimestamp), column("start_time", sql.TypeTimestamp), column("restored", sql.TypeBool))
+	t := route.NewPart(column("dnode_id", col.TypeInt), column("vgroup_id", col.TypeInt), databaseName, varchar("status", 9),
+		column("role_time", col.TypeTimestamp), column("start_time", col.TypeTimestamp), column("restored", col.TypeBool))
 	u := l.config.Access.UserOf(s)
 	for _, g := range l.config.Cluster.Overview().Groups {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
 			if (only == 0 || m.Dnode == only) && u.MaySee(g.Database, "", "") {
 				role, upToDate := m.Role.String(), m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave
 				t.AddRow(integer(int64(m.Dnode)), integer(int64(g.Group)), text(g.Database), text(Version3Role(role)),
-					sql.Value{}, sql.Value{}, sql.Bool(upToDate))
+					col.Value{}, col.Value{}, col.Bool(upToDate))
 			}
 		}
 	}
@@ -175,18 +177,18 @@ func snapshotProgress(g status.GroupRow) string {
 }
 
 // modeOrNull returns the name of m, or NULL if it is unknown.
-func modeOrNull(m consensus.Mode) sql.Value {
+func modeOrNull(m consensus.Mode) col.Value {
 	if m == consensus.ModeUnknown {
-		return sql.Value{}
+		return col.Value{}
 	}
 	return text(m.String())
 }
 
 // showTransactions lists the cluster changes in progress and the reason that each is waiting.
 func (l *Lister) showTransactions(s access.Session) *route.Part {
-	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
-		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
-		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt), column("attempts", sql.TypeInt),
+	t := route.NewPart(column("id", col.TypeInt), column("create_time", col.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
+		varchar("db", 64), varchar("stable", 192), column("failed_times", col.TypeInt), column("last_exec_time", col.TypeTimestamp),
+		varchar("last_action_info", 256), column("vgId", col.TypeInt), column("dnode", col.TypeSmallInt), column("attempts", col.TypeInt),
 		varchar("sql", MaxSQLBytes))
 	o, u, mask := l.config.Cluster.Overview(), l.config.Access.UserOf(s), l.config.Cluster.View().Masker(s.User).Text
 	work := o.View.StoredWork()
@@ -200,7 +202,7 @@ func (l *Lister) showTransactions(s access.Session) *route.Part {
 			stage = "waiting"
 		}
 
-		var database, stable, statement sql.Value
+		var database, stable, statement col.Value
 		if g, ok := o.View.Group(task.Group); ok && g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
@@ -214,12 +216,12 @@ func (l *Lister) showTransactions(s access.Session) *route.Part {
 		if w := work[task.ID]; w.Kind == meta.JobDelete {
 			task.Since = time.Unix(0, w.Delete.Now)
 			if u.Super { // as in SHOW QUERIES: the statement may be that of another account
-				statement = text(sql.Truncate(string(w.Text), MaxSQLBytes))
+				statement = text(printable.Truncate(string(w.Text), MaxSQLBytes))
 			}
 		}
 
 		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable,
-			integer(int64(job.Failures)), sql.Value{}, text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode),
+			integer(int64(job.Failures)), col.Value{}, text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode),
 			integer(int64(job.Attempts)), statement)
 	}
 	return t
@@ -244,7 +246,7 @@ func withParkedJobs(reported []plan.Task, v *meta.View) []plan.Task {
 }
 
 func (l *Lister) showAlive() *route.Part {
-	t := route.NewPart(column("status", sql.TypeInt))
+	t := route.NewPart(column("status", col.TypeInt))
 	t.AddRow(integer(int64(l.config.Cluster.Overview().Alive)))
 	return t
 }
@@ -260,7 +262,7 @@ func (l *Lister) tableCounts() map[id.Group]int64 {
 
 // showAlarms runs SHOW ALARMS, which TDengine does not have.
 func (l *Lister) showAlarms(s access.Session) *route.Part {
-	t := route.NewPart(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
+	t := route.NewPart(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", col.TypeTimestamp),
 		varchar("description", 512), varchar("action", 512))
 	masker := l.config.Cluster.View().Masker(s.User)
 	for _, a := range l.config.Cluster.Alarms() {
@@ -273,13 +275,13 @@ func (l *Lister) showAlarms(s access.Session) *route.Part {
 
 // showFailovers lists the changes of master, the newest first.
 func (l *Lister) showFailovers() *route.Part {
-	t := route.NewPart(column("time", sql.TypeTimestamp), column("from_dnode", sql.TypeSmallInt), column("to_dnode", sql.TypeSmallInt),
-		varchar("cause", 16), column("vgId", sql.TypeInt), column("groups", sql.TypeInt), column("last_contact", sql.TypeTimestamp),
-		column("detection_ms", sql.TypeBigInt), column("vote_ms", sql.TypeBigInt), column("first_write_ms", sql.TypeBigInt),
+	t := route.NewPart(column("time", col.TypeTimestamp), column("from_dnode", col.TypeSmallInt), column("to_dnode", col.TypeSmallInt),
+		varchar("cause", 16), column("vgId", col.TypeInt), column("groups", col.TypeInt), column("last_contact", col.TypeTimestamp),
+		column("detection_ms", col.TypeBigInt), column("vote_ms", col.TypeBigInt), column("first_write_ms", col.TypeBigInt),
 		varchar("mode", 12), varchar("info", 256))
 	for _, f := range l.config.Cluster.Failovers() {
 		lastContact, detection, write := f.Times()
-		var detectionMs sql.Value
+		var detectionMs col.Value
 		if !lastContact.IsZero() {
 			detectionMs = integer(detection.Milliseconds())
 		}
@@ -291,9 +293,9 @@ func (l *Lister) showFailovers() *route.Part {
 }
 
 // firstWrite returns d in milliseconds, or NULL if it is unknown, or there has been no write yet.
-func firstWrite(d time.Duration) sql.Value {
+func firstWrite(d time.Duration) col.Value {
 	if d == 0 {
-		return sql.Value{}
+		return col.Value{}
 	}
 	return integer(max(1, d.Milliseconds()))
 }
@@ -304,12 +306,12 @@ func (l *Lister) showBalancePlan(ctx context.Context, s access.Session) (*route.
 	if err != nil {
 		return nil, err
 	}
-	t := route.NewPart(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
-		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
+	t := route.NewPart(varchar("kind", 8), column("vgroup_id", col.TypeInt), varchar("db_name", 64), column("from_dnode", col.TypeSmallInt),
+		column("to_dnode", col.TypeSmallInt), column("bytes", col.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
 		varchar("reason", 256), varchar("status", 256))
 	v, u, mask := l.config.Cluster.View(), l.config.Access.UserOf(s), l.config.Cluster.View().Masker(s.User).Text
 	for _, r := range rows {
-		var database sql.Value
+		var database col.Value
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
@@ -322,8 +324,8 @@ func (l *Lister) showBalancePlan(ctx context.Context, s access.Session) (*route.
 func (l *Lister) showCluster() *route.Part {
 	v := l.config.Cluster.View()
 	c := v.Cluster
-	t := route.NewPart(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
-		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
+	t := route.NewPart(column("id", col.TypeBigInt), varchar("name", 64), column("uptime", col.TypeInt),
+		column("create_time", col.TypeTimestamp), varchar("version", 10), column("level", col.TypeInt))
 	t.AddRow(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), timeOrNull(c.Created),
 		text(strings.SplitN(expr.ServerVersion, "-", 2)[0]), integer(int64(v.Level)))
 	return t
@@ -331,8 +333,8 @@ func (l *Lister) showCluster() *route.Part {
 
 // showClusterDatabases returns the detailed database list for operators.
 func (l *Lister) showClusterDatabases(s access.Session) *route.Part {
-	t := route.NewPart(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
-		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
+	t := route.NewPart(varchar("name", 64), column("create_time", col.TypeTimestamp), column("vgroups", col.TypeInt),
+		column("ntables", col.TypeBigInt), column("replica", col.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
 		varchar("keep", 32), varchar("precision", 2), varchar("status", 10), replicateColumn)
 	tables := l.tableCounts()
 	for _, db := range l.Databases(s) {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -21,9 +21,9 @@ import (
 // MethodDiskUsage asks any host for its rows, with diskUsageColumns. The request is null.
 const MethodDiskUsage rpc.JSON[any, rpc.Raw] = "query.diskusage"
 
-var diskUsageColumns = []sql.Column{
+var diskUsageColumns = []col.Column{
 	varchar("kind", 11), databaseName, varchar("stable_name", 192), bigint("bytes"), bigint("rows"),
-	column("days_until_full", sql.TypeDouble),
+	column("days_until_full", col.TypeDouble),
 }
 
 // HandleDiskUsage serves MethodDiskUsage.
@@ -33,11 +33,11 @@ func (l *Lister) HandleDiskUsage(context.Context, id.Group, []byte) (*route.Part
 		return nil, errors.New("disk usage has not been measured yet")
 	}
 
-	var null, days sql.Value
+	var null, days col.Value
 	t := route.NewPart(diskUsageColumns...)
 	for _, name := range slices.Sorted(maps.Keys(u.Databases)) {
 		db := u.Databases[name]
-		add := func(kind string, stable sql.Value, a store.Amount) {
+		add := func(kind string, stable col.Value, a store.Amount) {
 			rows := integer(a.Rows)
 			if db.Incomplete {
 				rows = null
@@ -77,18 +77,18 @@ func (l *Lister) showDiskUsage(ctx context.Context, s access.Session) *route.Par
 	}
 	calls.Wait()
 
-	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, diskUsageColumns...)...)
+	t := route.NewPart(append([]col.Column{column("dnode_id", col.TypeInt)}, diskUsageColumns...)...)
 	user := l.config.Access.UserOf(s)
 	for i, p := range parts {
 		dnode := integer(int64(hosts[i].ID))
 		if errs[i] != nil || p == nil || len(p.Columns) < len(diskUsageColumns) {
 			l.config.Log.Debug("listing the disk usage of a host failed", "dnode", hosts[i].ID, "err", errs[i])
-			t.AddRow(dnode, text("unreachable"), sql.Value{}, sql.Value{}, integer(0))
+			t.AddRow(dnode, text("unreachable"), col.Value{}, col.Value{}, integer(0))
 			continue
 		}
 		for _, row := range p.AllRows() {
 			if database, stable := row[1].Text, row[2].Text; database == "" || user.MaySee(database, stable, "") {
-				t.AddRow(append([]sql.Value{dnode}, row...)...)
+				t.AddRow(append([]col.Value{dnode}, row...)...)
 			}
 		}
 	}

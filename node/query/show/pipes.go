@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -21,7 +22,7 @@ import (
 
 var (
 	pipeColumn     = varchar("pipe", sql.MaxPipeName)
-	vgroupColumn   = column("vgroup_id", sql.TypeInt)
+	vgroupColumn   = column("vgroup_id", col.TypeInt)
 	taskColumn     = varchar("task", 32)
 	stateColumn    = varchar("state", 8)
 	statusColumn   = varchar("status", 11)
@@ -71,7 +72,7 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 	masker := view.Masker(u.Name)
 	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20),
 		varchar("databases", 4096), refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24),
-		column("copies_users", sql.TypeTinyInt), varchar("sink_suffix", 32), column("removals", sql.TypeTinyInt),
+		column("copies_users", col.TypeTinyInt), varchar("sink_suffix", 32), column("removals", col.TypeTinyInt),
 		bigint("interval_seconds"))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
@@ -79,7 +80,7 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 		for _, name := range stored.Databases {
 			shown.Databases = append(shown.Databases, masker.Name(name))
 		}
-		var user sql.Value
+		var user col.Value
 		if u.Super {
 			user = text(stored.Sink.User)
 		}
@@ -93,14 +94,14 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 
 func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
-		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("resync_percent", sql.TypeInt), bigint("resynced_rows"),
-		bigint("runway_seconds"), noteColumn, column("lingering", sql.TypeTinyInt))
+		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("resync_percent", col.TypeInt), bigint("resynced_rows"),
+		bigint("runway_seconds"), noteColumn, column("lingering", col.TypeTinyInt))
 	for _, p := range pipes {
 		for _, x := range p.Streams {
 			if !maySee(x.Database) {
 				continue
 			}
-			var current, latest, diff sql.Value // NULL unless a leader has reported them
+			var current, latest, diff col.Value // NULL unless a leader has reported them
 			if x.Source != "" {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
@@ -115,10 +116,10 @@ func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 
 func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"),
-		bigint("rows"), column("end_time", sql.TypeTimestamp), column("duration_ms", sql.TypeDouble), varchar("details", 4096))
+		bigint("rows"), column("end_time", col.TypeTimestamp), column("duration_ms", col.TypeDouble), varchar("details", 4096))
 	for _, p := range pipes {
 		for _, x := range p.Tasks {
-			var rows, took sql.Value
+			var rows, took col.Value
 			if !x.Ended.IsZero() {
 				rows, took = integer(x.Rows), doubleValue(x.Milliseconds)
 			}
@@ -132,7 +133,7 @@ func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 }
 
 func listMetrics(pipes []client.Pipe) *route.Part {
-	t := route.NewPart(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble),
+	t := route.NewPart(pipeColumn, bigint("tasks"), column("mean_ms", col.TypeDouble), column("lag_ms", col.TypeDouble),
 		bigint("bytes"), bigint("sent_rows"), bigint("stored_rows"), bigint("filtered_rows"), bigint("resynced_rows"),
 		bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"), bigint("conflict_rows"))
 	for _, p := range pipes {
@@ -146,7 +147,7 @@ func listMetrics(pipes []client.Pipe) *route.Part {
 
 func listSources(sources []client.PipeSource, maySee func(string) bool) *route.Part {
 	t := route.NewPart(pipeColumn, varchar("source_cluster", 20), varchar("source", 134), databaseName, vgroupColumn, bigint("current"),
-		column("last_delivery", sql.TypeTimestamp), column("connected", sql.TypeTinyInt))
+		column("last_delivery", col.TypeTimestamp), column("connected", col.TypeTinyInt))
 	for _, x := range sources {
 		if maySee(x.Database) {
 			t.AddRow(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
@@ -157,7 +158,7 @@ func listSources(sources []client.PipeSource, maySee func(string) bool) *route.P
 }
 
 func listIncoming(databases []client.IncomingDatabase, maySee func(string) bool) *route.Part {
-	t := route.NewPart(databaseName, varchar("state", 9), column("last_contact", sql.TypeTimestamp), bigint("lag_seconds"), bigint("bytes"),
+	t := route.NewPart(databaseName, varchar("state", 9), column("last_contact", col.TypeTimestamp), bigint("lag_seconds"), bigint("bytes"),
 		bigint("interval_seconds"), pipeColumn, varchar("source_cluster", 20), varchar("source", 134),
 		varchar("health", 8), varchar("alarms", 512), varchar("version", 40))
 	for _, x := range databases {
@@ -173,8 +174,8 @@ func listIncoming(databases []client.IncomingDatabase, maySee func(string) bool)
 // listReplicated lists the replication settings of databases. The column enabled is 1 if a
 // pipe includes the database, and replicate shows the database's own REPLICATE option.
 func listReplicated(view *meta.View, databases []meta.Database) *route.Part {
-	t := route.NewPart(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn,
-		varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
+	t := route.NewPart(databaseName, column("enabled", col.TypeTinyInt), varchar("pipes", 4096), replicateColumn,
+		varchar("schema_owner", 300), column("readonly", col.TypeTinyInt))
 	for _, db := range databases {
 		var names []string
 		for _, p := range view.PipesOf(db.Name) {
@@ -190,11 +191,11 @@ func listReplicated(view *meta.View, databases []meta.Database) *route.Part {
 	return t
 }
 
-var replicateColumn = column("replicate", sql.TypeTinyInt)
+var replicateColumn = column("replicate", col.TypeTinyInt)
 
 func listSkips(skips []meta.Skip, maySee func(string) bool) *route.Part {
 	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName,
-		varchar("user", 24), column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
+		varchar("user", 24), column("skip_time", col.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
 	for _, k := range skips {
 		if maySee(k.Database) {
 			t.AddRow(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"),

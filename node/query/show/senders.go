@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
@@ -21,18 +21,18 @@ func (l *Lister) showSenders(ctx context.Context, s access.Session) (*route.Part
 	defer leave()
 	list := l.config.Senders.List(ctx, s.User)
 	now := time.Now()
-	ago := func(age time.Duration) sql.Value {
+	ago := func(age time.Duration) col.Value {
 		if age == status.Never {
-			return sql.Value{}
+			return col.Value{}
 		}
 		return timeOrNull(now.Add(-age))
 	}
 	t := route.NewPart(varchar("user_name", 24), varchar("address", 64), varchar("db_name", 64),
-		column("last_write", sql.TypeTimestamp), column("rows_per_second", sql.TypeDouble),
-		bigint("rejected"), column("last_failure", sql.TypeTimestamp), varchar("last_reason", senders.MaxReasonBytes),
+		column("last_write", col.TypeTimestamp), column("rows_per_second", col.TypeDouble),
+		bigint("rejected"), column("last_failure", col.TypeTimestamp), varchar("last_reason", senders.MaxReasonBytes),
 		bigint("ceiling_percent"), varchar("state", 8))
 	for _, x := range list {
-		var ceilingPercent sql.Value
+		var ceilingPercent col.Value
 		if x.CeilingUsed > 0 {
 			ceilingPercent = integer(int64(math.Round(100 * x.CeilingUsed)))
 		}

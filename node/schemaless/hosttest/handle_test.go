@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -244,7 +244,7 @@ func TestLeaderChecksStaleHandle(t *testing.T) {
 				return handle != nil
 			})
 			write := func(superTable string) error {
-				rows := sql.NewRows(handle.Schema().Live(), 1)
+				rows := col.NewRows(handle.Schema().Live(), 1)
 				rows.Timestamps, rows.Columns[0].Floats = []int64{linesTime.UnixMilli()}, []float64{7}
 				_, err := services.Writer.WriteAll(t.Context(), access.Session{User: "root"}, "d", 100, slices.Values([]*ingest.TableRows{
 					{Table: name, SuperTable: superTable, TagsOmitted: true, Handle: handle, Rows: rows, To: 1},

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
@@ -135,7 +135,7 @@ func sentBytes(s *shipper.Shipper) int64 {
 // A split preserves the serial and the revision by which vgroups align a super table.
 func TestSplitKeepsRevisions(t *testing.T) {
 	s := newTestSplit(t, 1)
-	create := op.CreateStable{Name: "st", Columns: vtest.CreateSensor("st").(op.CreateTable).Columns, Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
+	create := op.CreateStable{Name: "st", Columns: vtest.CreateSensor("st").(op.CreateTable).Columns, Tags: []col.Column{{Name: "x", Type: col.TypeInt}}}
 	again := create
 	create.Number, again.Number = 3, 8
 	vtest.WriteEach(t, s.Old, create, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 1, Until: 2}, Numbered: op.Numbered{Number: 5}}, again)

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -27,7 +28,7 @@ func newContents() contents { return contents{tables: map[table]string{}, values
 
 func fieldsOf(s *catalog.Schema) (list []string) {
 	for _, c := range slices.Concat(s.All(), s.Tags()) {
-		list = append(list, c.String())
+		list = append(list, sql.Declare(c))
 	}
 	return list
 }
@@ -57,7 +58,7 @@ func (c contents) readTable(v *replica, t *catalog.Table) {
 	for _, column := range t.Schema().Live() {
 		q.Columns = append(q.Columns, column.Name)
 	}
-	check(v.Visit(ctx, q, scan.Visitor{Rows: func(rows *sql.Rows) error {
+	check(v.Visit(ctx, q, scan.Visitor{Rows: func(rows *col.Rows) error {
 		for i, ts := range rows.Timestamps {
 			c.values[place{tableOf(t), ts, ""}] = -1
 			for j := range rows.Columns {
@@ -68,8 +69,8 @@ func (c contents) readTable(v *replica, t *catalog.Table) {
 	}}))
 }
 
-func (c contents) put(at place, v sql.Value) {
-	if v.Type == sql.TypeVarchar {
+func (c contents) put(at place, v col.Value) {
+	if v.Type == col.TypeVarchar {
 		c.values[at] = must(strconv.Atoi(v.Text))
 	} else if !v.IsNull() {
 		c.values[at] = int(v.Int)

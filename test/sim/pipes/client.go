@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -32,11 +33,11 @@ func timeOf(slot int) int64 {
 }
 
 // columnOf parses a field: "a" is a BIGINT and "a:9" a VARCHAR(9). Names from "x" on are tags.
-func columnOf(field string) (c sql.Column, tag bool) {
+func columnOf(field string) (c col.Column, tag bool) {
 	if name, length, ok := strings.Cut(field, ":"); ok {
-		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: must(strconv.Atoi(length))}, name >= "x"
+		return col.Column{Name: name, Type: col.TypeVarchar, Length: must(strconv.Atoi(length))}, name >= "x"
 	}
-	return sql.Column{Name: field, Type: sql.TypeBigInt, Length: 8}, field >= "x"
+	return col.Column{Name: field, Type: col.TypeBigInt, Length: 8}, field >= "x"
 }
 
 // broadcast runs a statement on all vgroups. A refusal appears only in the trace.
@@ -68,7 +69,7 @@ func (g *group) change(o order, op op.Op, meaning ...change) error {
 }
 
 func (c *cluster) create(name string, fields []string) {
-	columns, tags := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}, []sql.Column(nil)
+	columns, tags := []col.Column{{Name: "ts", Type: col.TypeTimestamp, Length: 8}}, []col.Column(nil)
 	for _, f := range fields {
 		if column, tag := columnOf(f); tag {
 			tags = append(tags, column)
@@ -96,8 +97,8 @@ func (d *draft) using(s *catalog.Stable) *op.Using {
 }
 
 // rows generates n rows with the columns of s that are selected by bits.
-func (d *draft) rows(s *catalog.Schema, slot, n, bits int) *sql.Rows {
-	rows := &sql.Rows{}
+func (d *draft) rows(s *catalog.Schema, slot, n, bits int) *col.Rows {
+	rows := &col.Rows{}
 	for i := range n {
 		rows.Timestamps = append(rows.Timestamps, timeOf(slot+i))
 	}
@@ -105,7 +106,7 @@ func (d *draft) rows(s *catalog.Schema, slot, n, bits int) *sql.Rows {
 		if bits>>i&1 == 0 {
 			continue
 		}
-		values := sql.Values{Column: c}
+		values := col.Values{Column: c}
 		for _, ts := range rows.Timestamps {
 			values.AppendValue(d.value(ts, c))
 		}
@@ -190,7 +191,7 @@ func (c *cluster) setTag(name string, n int) {
 	if t := g.master.Table(name); t != nil && t.Stable != nil {
 		d, tags := c.w.model.draft(tableOf(t)), t.Schema().Tags()
 		tag := tags[n%len(tags)]
-		d.end(g.write(op.SetTags{Table: name, Names: []string{tag.Name}, Tags: []sql.Value{d.value(tagTime, tag)}}))
+		d.end(g.write(op.SetTags{Table: name, Names: []string{tag.Name}, Tags: []col.Value{d.value(tagTime, tag)}}))
 	}
 }
 

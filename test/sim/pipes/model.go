@@ -6,9 +6,9 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -173,13 +173,13 @@ type draft struct {
 func (m *model) draft(t table) *draft { return &draft{m: m, table: t} }
 
 // value returns a value that was never written before. A string has the column's maximum length.
-func (d *draft) value(time int64, c sql.Column) sql.Value {
+func (d *draft) value(time int64, c col.Column) col.Value {
 	x := &write{place: place{d.table, time, c.Name}, value: len(d.m.writes)}
 	d.writes, d.m.writes = append(d.writes, x), append(d.m.writes, x)
-	if c.Type == sql.TypeVarchar {
-		return sql.Value{Type: c.Type, Text: fmt.Sprintf("%0*d", c.Length, x.value)}
+	if c.Type == col.TypeVarchar {
+		return col.Value{Type: c.Type, Text: fmt.Sprintf("%0*d", c.Length, x.value)}
 	}
-	return sql.Value{Type: c.Type, Int: int64(x.value)}
+	return col.Value{Type: c.Type, Int: int64(x.value)}
 }
 
 func (d *draft) end(e event, refusal error) {

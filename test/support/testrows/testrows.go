@@ -6,25 +6,25 @@ import (
 	"math"
 	"math/rand/v2"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // SensorColumns are the columns of Sensor and Noisy.
-var SensorColumns = []sql.Column{{Name: "v", Type: sql.TypeDouble}, {Name: "n", Type: sql.TypeInt}}
+var SensorColumns = []col.Column{{Name: "v", Type: col.TypeDouble}, {Name: "n", Type: col.TypeInt}}
 
 // AllColumns has a column for each way in which values are stored.
-var AllColumns = []sql.Column{
-	{Name: "b", Type: sql.TypeBool}, {Name: "i", Type: sql.TypeInt}, {Name: "l", Type: sql.TypeBigInt},
-	{Name: "u", Type: sql.TypeUBigInt}, {Name: "f", Type: sql.TypeFloat}, {Name: "d", Type: sql.TypeDouble},
-	{Name: "s", Type: sql.TypeVarchar, Length: 64}, {Name: "c", Type: sql.TypeNChar, Length: 8},
-	{Name: "t", Type: sql.TypeTimestamp},
+var AllColumns = []col.Column{
+	{Name: "b", Type: col.TypeBool}, {Name: "i", Type: col.TypeInt}, {Name: "l", Type: col.TypeBigInt},
+	{Name: "u", Type: col.TypeUBigInt}, {Name: "f", Type: col.TypeFloat}, {Name: "d", Type: col.TypeDouble},
+	{Name: "s", Type: col.TypeVarchar, Length: 64}, {Name: "c", Type: col.TypeNChar, Length: 8},
+	{Name: "t", Type: col.TypeTimestamp},
 }
 
 // Sensor returns typical sensor data with one row per second. The double is a slow wave with
 // noise and two decimals. The integer is one of ten random values.
-func Sensor(n int, start int64, jitter int) *sql.Rows {
+func Sensor(n int, start int64, jitter int) *col.Rows {
 	rng := rand.New(rand.NewPCG(uint64(n), uint64(jitter)))
-	r := sql.NewRows(SensorColumns, n)
+	r := col.NewRows(SensorColumns, n)
 	for i := range n {
 		ts := start + int64(i)*1000
 		if jitter > 0 {
@@ -39,7 +39,7 @@ func Sensor(n int, start int64, jitter int) *sql.Rows {
 }
 
 // Noisy is like Sensor, but the doubles are not short decimals.
-func Noisy(n int) *sql.Rows {
+func Noisy(n int) *col.Rows {
 	rng := rand.New(rand.NewPCG(1, 2))
 	r := Sensor(n, 1_700_000_000_000, 0)
 	for i := range r.Columns[0].Floats {
@@ -49,6 +49,6 @@ func Noisy(n int) *sql.Rows {
 }
 
 // TableColumns returns a timestamp column followed by columns.
-func TableColumns(columns ...sql.Column) []sql.Column {
-	return append([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}, columns...)
+func TableColumns(columns ...col.Column) []col.Column {
+	return append([]col.Column{{Name: "ts", Type: col.TypeTimestamp, Length: 8}}, columns...)
 }

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -40,14 +40,14 @@ func (req ScanRequest) Query(t testing.TB, v Replica) scan.Query {
 }
 
 // ScanRows passes the rows that req selects to yield.
-func ScanRows(t testing.TB, v Replica, req ScanRequest, yield func(*catalog.Table, *sql.Rows) error) error {
+func ScanRows(t testing.TB, v Replica, req ScanRequest, yield func(*catalog.Table, *col.Rows) error) error {
 	q, table, left := req.Query(t, v), 0, 0
 	return v.Visit(t.Context(), q, scan.Visitor{
 		Table: func(i int) block.Range {
 			table, left = i, cmp.Or(req.Limit, math.MaxInt)
 			return block.Range{}.OrAllTime()
 		},
-		Rows: func(rows *sql.Rows) error {
+		Rows: func(rows *col.Rows) error {
 			if rows.Len() < left {
 				left -= rows.Len()
 				return yield(q.Tables[table], rows)
@@ -63,7 +63,7 @@ func ScanRows(t testing.TB, v Replica, req ScanRequest, yield func(*catalog.Tabl
 func ScanText(t testing.TB, v Replica, req ScanRequest) []string {
 	t.Helper()
 	var lines []string
-	err := ScanRows(t, v, req, func(table *catalog.Table, rows *sql.Rows) error {
+	err := ScanRows(t, v, req, func(table *catalog.Table, rows *col.Rows) error {
 		for i, ts := range rows.Timestamps {
 			line := fmt.Sprintf("%s %d", table.Name, ts-Now.UnixMilli())
 			for j := range rows.Columns {
@@ -80,13 +80,13 @@ func ScanText(t testing.TB, v Replica, req ScanRequest) []string {
 }
 
 // ValueText formats a value for ScanText.
-func ValueText(v sql.Value) string {
+func ValueText(v col.Value) string {
 	switch {
 	case v.IsNull():
 		return "NULL"
-	case v.Type.Storage() == sql.StoreFloats:
+	case v.Type.Storage() == col.StoreFloats:
 		return strconv.FormatFloat(v.Float, 'g', -1, 64)
-	case v.Type.Storage() == sql.StoreInts:
+	case v.Type.Storage() == col.StoreInts:
 		return strconv.FormatInt(v.Int, 10)
 	}
 	return v.Text
@@ -138,7 +138,7 @@ func exportDay(ctx context.Context, t testing.TB, e *scan.Export, d scan.Day) ma
 	err := e.Rows(ctx, d.Number, func(b *scan.ExportBatch) (err error) {
 		rows, hlcTimes, origins := b.Rows, b.HLCTimes, b.Origins
 		if b.Block.Data != nil {
-			var columns []sql.Column
+			var columns []col.Column
 			for _, c := range rows.Columns {
 				columns = append(columns, c.Column)
 			}
@@ -198,7 +198,7 @@ func CheckTagIndex(t testing.TB, v Replica) {
 	for _, s := range v.Stables() {
 		schema := s.Schema()
 		for i, tag := range schema.Tags() {
-			byValue := map[sql.Value][]*catalog.Table{}
+			byValue := map[col.Value][]*catalog.Table{}
 			for child := range v.SelectChildren(s, catalog.Selection{}) {
 				if value := schema.Tag(child, i); !value.IsNull() {
 					byValue[value] = append(byValue[value], v.Table(child.Name))
@@ -215,8 +215,8 @@ func CheckTagIndex(t testing.TB, v Replica) {
 }
 
 // SelectByTag looks up a value in the tag index.
-func SelectByTag(v Replica, s *catalog.Stable, tag string, value sql.Value) []*catalog.Table {
-	return slices.Collect(v.SelectChildren(s, catalog.Selection{Tags: []catalog.TagMatch{{Tag: tag, Values: []sql.Value{value}}}}))
+func SelectByTag(v Replica, s *catalog.Stable, tag string, value col.Value) []*catalog.Table {
+	return slices.Collect(v.SelectChildren(s, catalog.Selection{Tags: []catalog.TagMatch{{Tag: tag, Values: []col.Value{value}}}}))
 }
 
 // NamesOfTables returns the name of each table.

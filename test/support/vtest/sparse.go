@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -14,10 +15,10 @@ import (
 )
 
 // SensorFields returns the columns of a super table with a timestamp, a text and a field for each sensor.
-func SensorFields(sensors int) []sql.Column {
-	columns := []sql.Column{{Name: "_ts", Type: sql.TypeTimestamp}, {Name: "Quality", Type: sql.TypeVarchar, Length: 16}}
+func SensorFields(sensors int) []col.Column {
+	columns := []col.Column{{Name: "_ts", Type: col.TypeTimestamp}, {Name: "Quality", Type: col.TypeVarchar, Length: 16}}
 	for i := range sensors {
-		columns = append(columns, sql.Column{Name: fmt.Sprintf("pump%d_flow", i), Type: sql.TypeDouble})
+		columns = append(columns, col.Column{Name: fmt.Sprintf("pump%d_flow", i), Type: col.TypeDouble})
 	}
 	return columns
 }
@@ -26,22 +27,22 @@ func SensorFields(sensors int) []sql.Column {
 // models the result.
 type SparseTable struct {
 	rng     *rand.Rand
-	columns []sql.Column // the live ones, without the timestamp
+	columns []col.Column // the live ones, without the timestamp
 	added   int          // columns so far
-	rows    map[int64]map[string]sql.Value
+	rows    map[int64]map[string]col.Value
 }
 
 // NewSparseTable returns a model that starts with the given number of columns.
 func NewSparseTable(rng *rand.Rand, columns int) *SparseTable {
-	m := &SparseTable{rng: rng, rows: map[int64]map[string]sql.Value{}}
+	m := &SparseTable{rng: rng, rows: map[int64]map[string]col.Value{}}
 	for range columns {
 		m.addColumn()
 	}
 	return m
 }
 
-func (m *SparseTable) addColumn() sql.Column {
-	c := []sql.Column{{Type: sql.TypeInt}, {Type: sql.TypeDouble}, {Type: sql.TypeVarchar, Length: 8}}[m.added%3]
+func (m *SparseTable) addColumn() col.Column {
+	c := []col.Column{{Type: col.TypeInt}, {Type: col.TypeDouble}, {Type: col.TypeVarchar, Length: 8}}[m.added%3]
 	c.Name = fmt.Sprint("c", m.added)
 	m.added++
 	m.columns = append(m.columns, c)
@@ -50,8 +51,8 @@ func (m *SparseTable) addColumn() sql.Column {
 
 // Create returns the statement that creates the super table.
 func (m *SparseTable) Create() op.Op {
-	columns := append([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}, m.columns...)
-	return op.CreateStable{Name: "sparse", Columns: columns, Tags: []sql.Column{IntColumn("id")}}
+	columns := append([]col.Column{{Name: "ts", Type: col.TypeTimestamp}}, m.columns...)
+	return op.CreateStable{Name: "sparse", Columns: columns, Tags: []col.Column{IntColumn("id")}}
 }
 
 // Change returns the next statement, and applies it to the model.
@@ -71,13 +72,13 @@ func (m *SparseTable) Change() op.Op {
 		return op.Alter{Name: "sparse", Stable: true, Alteration: drop}
 	}
 	span := block.Range{From: first, To: first + 20}
-	maps.DeleteFunc(m.rows, func(ts int64, _ map[string]sql.Value) bool { return ts >= span.From && ts < span.To })
+	maps.DeleteFunc(m.rows, func(ts int64, _ map[string]col.Value) bool { return ts >= span.From && ts < span.To })
 	return op.Delete{Table: "s1", Range: span}
 }
 
 // convert turns the first integer column into DOUBLE, or adds a column if there is none.
 func (m *SparseTable) convert() op.Op {
-	i := slices.IndexFunc(m.columns, func(c sql.Column) bool { return c.Type.Integer() })
+	i := slices.IndexFunc(m.columns, func(c col.Column) bool { return c.Type.Integer() })
 	if i < 0 {
 		return AddColumn("sparse", true, m.addColumn())
 	}
@@ -90,9 +91,9 @@ func (m *SparseTable) convert() op.Op {
 }
 
 // ConvertValue turns the integer in a column of a model's row into DOUBLE.
-func ConvertValue(row map[string]sql.Value, column string) {
+func ConvertValue(row map[string]col.Value, column string) {
 	if v := row[column]; v.Type.Integer() {
-		row[column] = sql.Value{Type: sql.TypeDouble, Float: float64(v.Int)}
+		row[column] = col.Value{Type: col.TypeDouble, Float: float64(v.Int)}
 	}
 }
 
@@ -102,21 +103,21 @@ func (m *SparseTable) insert(first int64) op.Op {
 	if m.rng.IntN(20) == 0 {
 		width = len(order)
 	}
-	var columns []sql.Column
+	var columns []col.Column
 	for _, i := range order[:width] {
 		columns = append(columns, m.columns[i])
 	}
-	rows := sql.NewRows(columns, 0)
+	rows := col.NewRows(columns, 0)
 	for i := range []int64{1, 1, 3, 70}[m.rng.IntN(4)] {
 		ts := first + 2*i
 		rows.Timestamps = append(rows.Timestamps, ts)
 		if m.rows[ts] == nil {
-			m.rows[ts] = map[string]sql.Value{}
+			m.rows[ts] = map[string]col.Value{}
 		}
 		for j, c := range columns {
-			var v sql.Value
+			var v col.Value
 			if n := m.rng.Int64N(10); n > 0 {
-				v = sql.Value{Type: c.Type, Int: n, Float: float64(n) / 4, Text: fmt.Sprint(n)}
+				v = col.Value{Type: c.Type, Int: n, Float: float64(n) / 4, Text: fmt.Sprint(n)}
 			}
 			rows.Columns[j].AppendValue(v)
 			m.rows[ts][c.Name] = rows.Columns[j].Value(int(i))
@@ -134,7 +135,7 @@ func (m *SparseTable) Check(t testing.TB, v Replica) {
 			req.Columns = append(req.Columns, m.columns[i].Name)
 		}
 		var times []int64
-		Must(t, ScanRows(t, v, req, func(_ *catalog.Table, rows *sql.Rows) error {
+		Must(t, ScanRows(t, v, req, func(_ *catalog.Table, rows *col.Rows) error {
 			times = append(times, rows.Timestamps...)
 			for row, ts := range rows.Timestamps {
 				for j, name := range req.Columns {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -13,8 +14,8 @@ import (
 )
 
 // Numbers returns rows (ts, v DOUBLE, n INT) built from triples. ts is relative to Now.
-func Numbers(triples ...float64) *sql.Rows {
-	r := sql.NewRows(testrows.SensorColumns, len(triples)/3)
+func Numbers(triples ...float64) *col.Rows {
+	r := col.NewRows(testrows.SensorColumns, len(triples)/3)
 	for i := 0; i < len(triples); i += 3 {
 		r.Timestamps = append(r.Timestamps, Now.UnixMilli()+int64(triples[i]))
 		r.Columns[0].Floats = append(r.Columns[0].Floats, triples[i+1])
@@ -24,14 +25,14 @@ func Numbers(triples ...float64) *sql.Rows {
 }
 
 // OnlyColumn returns rows with only the given column.
-func OnlyColumn(column int, rows *sql.Rows) *sql.Rows {
-	return &sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
+func OnlyColumn(column int, rows *col.Rows) *col.Rows {
+	return &col.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
 }
 
 // Repeated returns n rows with the same value in column c. They begin first milliseconds
 // after Now, and are step milliseconds apart.
-func Repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
-	rows := sql.NewRows([]sql.Column{c}, n)
+func Repeated(c col.Column, v col.Value, n int, first, step int64) *col.Rows {
+	rows := col.NewRows([]col.Column{c}, n)
 	v.Type = c.Type
 	for i := range int64(n) {
 		rows.Timestamps = append(rows.Timestamps, Now.UnixMilli()+first+i*step)
@@ -41,21 +42,21 @@ func Repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
 }
 
 // WidestColumns returns the columns of a table with sql.NarrowColumns columns.
-func WidestColumns() []sql.Column {
+func WidestColumns() []col.Column {
 	columns := testrows.TableColumns()
 	for len(columns) < sql.NarrowColumns {
-		columns = append(columns, sql.Column{Name: fmt.Sprint("c", len(columns)), Type: sql.TypeBigInt, Length: 8})
+		columns = append(columns, col.Column{Name: fmt.Sprint("c", len(columns)), Type: col.TypeBigInt, Length: 8})
 	}
 	return columns
 }
 
 // IntColumn returns a column of type INT.
-func IntColumn(name string) sql.Column { return sql.Column{Name: name, Type: sql.TypeInt} }
+func IntColumn(name string) col.Column { return col.Column{Name: name, Type: col.TypeInt} }
 
 // Ints returns values of type INT.
-func Ints(list ...int64) (values []sql.Value) {
+func Ints(list ...int64) (values []col.Value) {
 	for _, n := range list {
-		values = append(values, sql.Value{Type: sql.TypeInt, Int: n})
+		values = append(values, col.Value{Type: col.TypeInt, Int: n})
 	}
 	return values
 }
@@ -71,7 +72,7 @@ func InsertInto(table string, triples ...float64) op.Insert {
 }
 
 // CreatePumps creates the super table st for Numbers, with the tags x and y.
-var CreatePumps = op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []sql.Column{IntColumn("x"), IntColumn("y")}}
+var CreatePumps = op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []col.Column{IntColumn("x"), IntColumn("y")}}
 
 // Pump returns an insert into the child table p, which it creates if necessary.
 func Pump(triples ...float64) op.Insert {
@@ -86,7 +87,7 @@ func AlterPumps(action sql.AlterAction, tag bool, name string) op.Alter {
 }
 
 // AddColumn adds a column to a table or super table.
-func AddColumn(table string, stable bool, c sql.Column) op.Alter {
+func AddColumn(table string, stable bool, c col.Column) op.Alter {
 	return op.Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}
 }
 
@@ -97,19 +98,19 @@ func ToDouble(stable, column string) op.Alter {
 
 // RenamePumps renames a column of st.
 func RenamePumps(from, to string) op.Op {
-	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
+	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: col.Column{Name: from}, NewName: to}}
 }
 
 // VersionedInsert inserts rows into table t with a fixed version.
-func VersionedInsert(rows *sql.Rows, age time.Duration) op.Insert {
+func VersionedInsert(rows *col.Rows, age time.Duration) op.Insert {
 	return op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows, HLCTime: hlc.At(Now.Add(-age)), Origin: Cluster}}}
 }
 
 // CreateSensors creates the super table st for Numbers in v, and returns a USING clause for its children.
 func CreateSensors(t testing.TB, v Replica) *op.Using {
 	t.Helper()
-	Write(t, v, op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []sql.Column{IntColumn("x")}})
-	return &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+	Write(t, v, op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []col.Column{IntColumn("x")}})
+	return &op.Using{Stable: "st", Tags: []col.Value{{}}}
 }
 
 // DeleteUpTo adds a range tombstone with the given version to a table, as a split would.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
 	"github.com/tarbitrator/tarbitrator/test/support/bubble"
@@ -204,7 +204,7 @@ func TestOlderStatementAPI(t *testing.T) {
 		if r := call("prepare", "sql", "INSERT INTO ? USING st TAGS (?) VALUES (?, ?)", ""); !r.IsInsert {
 			t.Error("the statement is not announced as an insert")
 		}
-		if count, last := call("stmt_num_params", "", nil, "").NumParams, call("stmt_get_param", "index", 3, "").DataType; count != 4 || last != int(sql.TypeDouble) {
+		if count, last := call("stmt_num_params", "", nil, "").NumParams, call("stmt_get_param", "index", 3, "").DataType; count != 4 || last != int(col.TypeDouble) {
 			t.Errorf("got %d placeholders, of which the last has type %d", count, last)
 		}
 		call("stmt_get_param", "index", 0, "")

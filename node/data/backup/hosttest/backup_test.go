@@ -12,6 +12,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -173,11 +174,11 @@ func TestBackupSavesRowVersions(t *testing.T) {
 		v, c := h.vnodes[2], vtest.IntColumn("v")
 		insert := func(table string, first, rows int) {
 			const step = 10_000 // a day has a whole block, and parts of others
-			values := vtest.Repeated(c, sql.Value{Int: 1}, rows, int64(first-20_000)*step, step)
+			values := vtest.Repeated(c, col.Value{Int: 1}, rows, int64(first-20_000)*step, step)
 			vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Rows: values}}})
 		}
 		for table, rowsPerWrite := range map[string]int{"few": 10_000, "many": 250} {
-			vtest.Write(t, v, op.CreateTable{Name: table, Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, c}})
+			vtest.Write(t, v, op.CreateTable{Name: table, Columns: []col.Column{{Name: "ts", Type: col.TypeTimestamp}, c}})
 			for first := 0; first < 20_000; first += rowsPerWrite {
 				insert(table, first, rowsPerWrite)
 			}
@@ -196,18 +197,18 @@ func TestLargestRowsFitIntoFrames(t *testing.T) {
 		v, rng := h.vnodes[2], rand.New(rand.NewPCG(1, 2))
 		const texts, textBytes = 8, catalog.MaxRowTextBytes / 8
 		for table, numbers := range map[string]int{"narrow": 0, "wide": 20_000} {
-			columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "b", Type: sql.TypeBlob, Length: 4 << 20}}
+			columns := []col.Column{{Name: "ts", Type: col.TypeTimestamp}, {Name: "b", Type: col.TypeBlob, Length: 4 << 20}}
 			for i := range texts + numbers {
-				c := sql.Column{Name: fmt.Sprintf("c%036d", i), Type: sql.TypeBigInt}
+				c := col.Column{Name: fmt.Sprintf("c%036d", i), Type: col.TypeBigInt}
 				if i < texts {
-					c.Type, c.Length = sql.TypeVarchar, textBytes
+					c.Type, c.Length = col.TypeVarchar, textBytes
 				}
 				columns = append(columns, c)
 			}
-			vtest.Write(t, v, op.CreateStable{Name: table, Columns: columns, Tags: []sql.Column{vtest.IntColumn("site")}})
+			vtest.Write(t, v, op.CreateStable{Name: table, Columns: columns, Tags: []col.Column{vtest.IntColumn("site")}})
 			using := &op.Using{Stable: table, Tags: vtest.Ints(1)}
 			for i := range int64(17) {
-				rows := sql.NewRows(columns[1:], 1)
+				rows := col.NewRows(columns[1:], 1)
 				rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+i)
 				rows.Columns[0].AppendNull() // the only value of a BLOB
 				for j := range texts {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/bubble"
@@ -53,7 +53,7 @@ func newAgedSite(t *testing.T, days int) *agedSite {
 
 // insert writes rows on a day, relative to vtest.Now.
 func (s *agedSite) insert(day, rows int) {
-	values := vtest.Repeated(vtest.IntColumn("n"), sql.Value{Int: 1}, rows, int64(day)*dayMillis, 1000)
+	values := vtest.Repeated(vtest.IntColumn("n"), col.Value{Int: 1}, rows, int64(day)*dayMillis, 1000)
 	vtest.Write(s.T, s.Vnode, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: values}}})
 }
 

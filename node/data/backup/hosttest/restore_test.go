@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -19,14 +19,14 @@ import (
 // savedTable returns a child table for newService, whose tag, TTL and cells are all value. Its rows are a
 // millisecond apart.
 func savedTable(name string, rows int, value int64) format.Table {
-	r := sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeBigInt}}, rows)
+	r := col.NewRows([]col.Column{{Name: "v", Type: col.TypeBigInt}}, rows)
 	for n := range int64(rows) {
 		r.Timestamps = append(r.Timestamps, vtest.Now.UnixMilli()+n)
 		r.Columns[0].Ints = append(r.Columns[0].Ints, value)
 	}
 	return format.Table{
-		Name: name, Stable: "st", Tags: []sql.Column{{Name: "site", Type: sql.TypeInt}}, Values: vtest.Ints(value), TTLDays: uint32(value),
-		Time: sql.Column{Name: "ts", Type: sql.TypeTimestamp}, Rows: r, HLCTimes: make([]hlc.Timestamp, rows), Origins: make([]id.Cluster, rows),
+		Name: name, Stable: "st", Tags: []col.Column{{Name: "site", Type: col.TypeInt}}, Values: vtest.Ints(value), TTLDays: uint32(value),
+		Time: col.Column{Name: "ts", Type: col.TypeTimestamp}, Rows: r, HLCTimes: make([]hlc.Timestamp, rows), Origins: make([]id.Cluster, rows),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node"
@@ -165,7 +166,7 @@ func TestRestoreSkipsRowsBeforeKeep(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		h, _ := newService(t, 0)
 		table := savedTable("p", 3, 100)
-		table.Rows.Timestamps[0] = sql.Millisecond.Of(time.Now().AddDate(-101, 0, 0))
+		table.Rows.Timestamps[0] = col.Millisecond.Of(time.Now().AddDate(-101, 0, 0))
 		report, err := h.restore(t, "root", false, table)
 		if got := h.Column("SELECT v FROM d.p", "v"); err != nil || report.Rows != 2 || !slices.Equal(got, []string{"100", "100"}) {
 			t.Errorf("got %v, %+v, %v; want two rows", got, report, err)

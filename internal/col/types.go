@@ -1,4 +1,4 @@
-package sql
+package col
 
 import (
 	"cmp"
@@ -97,6 +97,9 @@ func (t Type) Width() int { return types[t].width }
 // Storage returns the storage class of t.
 func (t Type) Storage() Storage { return types[t].storage }
 
+// Range returns the smallest and the largest value of a StoreInts type other than BIGINT UNSIGNED.
+func (t Type) Range() (smallest, largest int64) { return types[t].min, types[t].max }
+
 // Integer reports whether t is an integer type, signed or not.
 func (t Type) Integer() bool {
 	return t >= TypeTinyInt && t <= TypeBigInt || t >= TypeUTinyInt && t <= TypeUBigInt
@@ -177,3 +180,25 @@ func Bool(b bool) Value {
 
 // IsNull reports whether v is NULL.
 func (v Value) IsNull() bool { return v.Type == TypeNull }
+
+// MaxBytes returns the maximum size of a value of c in a row.
+func (c Column) MaxBytes() int {
+	switch c.Type {
+	case TypeNChar:
+		return 4*c.Length + 2
+	case TypeVarchar, TypeVarBinary, TypeGeometry:
+		return c.Length + 2
+	case TypeBlob:
+		return 16 // the contents are stored outside the row
+	}
+	return c.Length
+}
+
+// DeclarationBytes returns an upper bound of the length of c in the column list of a CREATE statement.
+func (c Column) DeclarationBytes() int {
+	n := len(c.Name) + len("`` , ") + len(c.Type.String())
+	if c.Type.Storage() == StoreBytes || c.Type == TypeDecimal {
+		n += len("(38, 38)")
+	}
+	return n
+}

@@ -1,4 +1,4 @@
-package sql
+package col
 
 import (
 	"math/bits"
