@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/timezone"
 )
 
@@ -213,17 +213,17 @@ func (t timeReader) timestampOf(at time.Time) (timestamp, error) {
 
 // parseTime parses s in the finest precision that can hold it, and returns a time in UTC.
 func parseTime(s string, zone *time.Location) (time.Time, error) {
-	if ts, err := sql.ParseTime(s, zone, col.Nanosecond); err == nil {
+	if ts, err := calendar.ParseTime(s, zone, col.Nanosecond); err == nil {
 		return col.Nanosecond.Time(ts), nil
 	}
-	ts, err := sql.ParseTime(s, zone, col.Microsecond)
+	ts, err := calendar.ParseTime(s, zone, col.Microsecond)
 	return col.Microsecond.Time(ts), err
 }
 
 // parseLocal parses the local time s. It returns an error unless s names exactly one instant in
 // the zone, and with errRepeated the earlier of the two.
 func parseLocal(s string, zone *time.Location) (time.Time, error) {
-	stamp, err := sql.ParseStamp(s, zone, col.Microsecond)
+	stamp, err := calendar.ParseStamp(s, zone, col.Microsecond)
 	t := col.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
 	if err != nil || stamp.ShiftSeconds == 0 {
 		return t, err

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file reads --from and --to of restore and export. SQL reads a time without an offset in the cluster's zone,
@@ -31,7 +31,7 @@ func timeFlag(c *cli.Context, flag string, zone *time.Location) (time.Time, erro
 	if !c.IsSet(flag) {
 		return time.Time{}, nil
 	}
-	ts, err := sql.ParseTime(c.String(flag), zone, col.Nanosecond)
+	ts, err := calendar.ParseTime(c.String(flag), zone, col.Nanosecond)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("--%s: %w", flag, err)
 	}

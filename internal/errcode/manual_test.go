@@ -142,7 +142,7 @@ func TestManual(t *testing.T) {
 func TestQuotedTextsExist(t *testing.T) {
 	var source strings.Builder
 	tree := os.DirFS("../..")
-	for _, root := range []string{"internal/col", "internal/sql", "mnode", "node", "outcome", "vnode"} {
+	for _, root := range []string{"internal/calendar", "internal/col", "internal/sql", "mnode", "node", "outcome", "vnode"} {
 		err := fs.WalkDir(tree, root, func(file string, _ fs.DirEntry, err error) error {
 			if err != nil || path.Ext(file) != ".go" || strings.HasSuffix(file, "_test.go") {
 				return err

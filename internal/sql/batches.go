@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
@@ -33,7 +34,7 @@ type Batches struct {
 func (s *Batches) HasShifts() bool { return s.hasShifts }
 
 // Doubts holds the doubts of the timestamps in some batches, by row. Rows past the end of a list have none.
-type Doubts map[*col.Rows][]Doubt
+type Doubts map[*col.Rows][]calendar.Doubt
 
 // Doubts returns the doubts of all rows that have been read, or nil if all their timestamps are exact.
 func (s *Batches) Doubts() (all Doubts) {
@@ -50,8 +51,8 @@ func (s *Batches) Doubts() (all Doubts) {
 }
 
 // Stamp returns the timestamp of a row with its doubt.
-func (d Doubts) Stamp(rows *col.Rows, row int) Stamp {
-	s := Stamp{Time: rows.Timestamps[row]}
+func (d Doubts) Stamp(rows *col.Rows, row int) calendar.Stamp {
+	s := calendar.Stamp{Time: rows.Timestamps[row]}
 	if list := d[rows]; row < len(list) {
 		s.Doubt = list[row]
 	}
@@ -59,7 +60,7 @@ func (d Doubts) Stamp(rows *col.Rows, row int) Stamp {
 }
 
 // addDoubt records the doubt of the last timestamp of b.
-func (s *Batches) addDoubt(b *batch, d Doubt) {
+func (s *Batches) addDoubt(b *batch, d calendar.Doubt) {
 	clear(alloc.Extend(s.Memory, &b.doubts, b.rows.Len()-len(b.doubts)))
 	b.doubts[len(b.doubts)-1] = d
 	s.hasShifts = s.hasShifts || d.ShiftSeconds != 0
@@ -93,7 +94,7 @@ type batch struct {
 	named []col.Column // the columns in names, without the timestamp; unused if names is empty
 	rows  col.Rows
 
-	doubts []Doubt // of the timestamps, up to the last one that has any
+	doubts []calendar.Doubt // of the timestamps, up to the last one that has any
 }
 
 // maxCachedBatches is the number of recent batches that batchFor searches, and the number of batches

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
@@ -40,7 +41,7 @@ type Insert struct {
 	header   tableHeader  // the source text of target
 	literals []Literal    // reusable buffer for the tag values of target
 	super    *superClause // nil unless the current clause has tbname among its columns
-	stamps   stampParser
+	stamps   calendar.StampParser
 }
 
 // Target is one table of an Insert.
@@ -132,7 +133,7 @@ type reader struct {
 	// These serve timestamps that are given as text.
 	batches *Batches
 	batch   *batch // has rows
-	stamps  *stampParser
+	stamps  *calendar.StampParser
 }
 
 // parseGroups parses (v, ...) (v, ...) ..., starting after the keyword VALUES.
@@ -277,7 +278,7 @@ func (r *reader) parseValue(dst *slot, i int) int {
 
 	if dst.values == nil {
 		r.rows.Timestamps = alloc.Append(dst.memory, r.rows.Timestamps, v.Int)
-		if doubt != (Doubt{}) {
+		if doubt != (calendar.Doubt{}) {
 			r.batches.addDoubt(r.batch, doubt)
 		}
 	} else {
@@ -288,20 +289,20 @@ func (r *reader) parseValue(dst *slot, i int) int {
 
 // parseKeyText consumes a row's timestamp if it is a valid time in quotes, with or without the keyword
 // TIMESTAMP. Otherwise it consumes nothing, and returns NULL.
-func (r *reader) parseKeyText(dst *slot) (col.Value, Doubt) {
+func (r *reader) parseKeyText(dst *slot) (col.Value, calendar.Doubt) {
 	if dst.values != nil {
-		return col.Value{}, Doubt{}
+		return col.Value{}, calendar.Doubt{}
 	}
 	p := r.p
 	before := p.mark()
 	if p.tok.kind == text || p.accept("timestamp") && p.tok.kind == text {
-		if stamp, err := r.stamps.parse(p.tok.string(), r.timeCtx.Zone, r.precision); err == nil {
+		if stamp, err := r.stamps.Parse(p.tok.string(), r.timeCtx.Zone, r.precision); err == nil {
 			p.advance()
 			return col.Value{Type: col.TypeTimestamp, Int: stamp.Time}, stamp.Doubt
 		}
 	}
 	p.reset(before)
-	return col.Value{}, Doubt{}
+	return col.Value{}, calendar.Doubt{}
 }
 
 // isNull reports whether s begins with NULL, in any case, directly followed by delim.
@@ -397,7 +398,7 @@ func (r *reader) parseWordConstant() col.Value {
 		if p.acceptSymbol("(") {
 			p.expectSymbol(")")
 		}
-		ts, err := toTimestamp(at, r.precision)
+		ts, err := calendar.ToTimestamp(at, r.precision)
 		p.check(err)
 		return col.Value{Type: col.TypeTimestamp, Int: ts}
 	case p.peek().text == "(":

@@ -3,8 +3,8 @@ package sql
 import (
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file has the rule for a local time that occurs twice or never: it is refused. The one exception is a live
@@ -27,19 +27,19 @@ const (
 	ReadAsStored
 )
 
-// ParseTime is like the function ParseTime, with the zone and the Reading of tc.
+// ParseTime is like calendar.ParseTime, with the zone and the Reading of tc.
 func (tc TimeContext) ParseTime(s string, p col.Precision) (int64, error) {
 	if tc.Reading == ReadAsStored {
-		return parseAnyTime(s, tc.Zone, p)
+		return calendar.ParseAnyTime(s, tc.Zone, p)
 	}
-	stamp, err := ParseStamp(s, tc.Zone, p)
+	stamp, err := calendar.ParseStamp(s, tc.Zone, p)
 	if err != nil || stamp.ShiftSeconds == 0 {
 		return stamp.Time, err
 	}
 	if ts, ok := tc.LiveTime(stamp, p); ok && tc.Reading == ReadLive {
 		return ts, nil
 	}
-	return 0, errorf(errcode.OutOfRange, "Value out of range: %s", stamp.Explain(tc.Zone, p))
+	return 0, stamp.Refusal(tc.Zone, p)
 }
 
 // For returns the context for the times in e, which differs from tc if e has a string of a stored view.
@@ -55,7 +55,7 @@ func (tc TimeContext) For(e Expr) TimeContext {
 
 // LiveTime returns the instant of a repeated time that is live at tc.Now. It returns false if there is none.
 // A skipped time is never live: its writer ignores the change, so its later times are wrong as well.
-func (tc TimeContext) LiveTime(s Stamp, p col.Precision) (ts int64, ok bool) {
+func (tc TimeContext) LiveTime(s calendar.Stamp, p col.Precision) (ts int64, ok bool) {
 	isLive := func(ts int64) bool {
 		age := tc.Now.Sub(p.Time(ts))
 		return age >= -maxLiveLead && age <= maxLiveAge

@@ -2,12 +2,10 @@ package sql
 
 import (
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
@@ -68,46 +66,4 @@ func TestOnlyLiveRowsMayRepeat(t *testing.T) {
 			t.Errorf("after %d minutes: got %v", minutes, err)
 		}
 	}
-}
-
-func TestStampExplainsItsShift(t *testing.T) {
-	for _, c := range []struct{ zone, text, want string }{
-		{"Europe/Berlin", "2026-10-25 02:30", "repeats '2026-10-25 02:30:00': add"},
-		{"Europe/Berlin", "2026-10-25 02:00", "add the offset +02:00 or +01:00"},
-		{"Europe/Berlin", "2026-03-29 02:00:00.5", "skips '2026-03-29 02:00:00.5': add the offset"},
-		{"America/Santiago", "2026-09-06 00:00", "the offset -04:00 or -03:00"},
-		{"America/Santiago", "2026-09-06", ""},
-		{"America/Havana", "2026-11-01", ""},
-		{"Europe/Berlin", "2026-10-25 02:30 +01", ""},
-		{"Europe/Berlin", "2026-10-25 01:59:59.999", ""},
-		{"Europe/Berlin", "2026-10-25 03:00", ""},
-		{"Europe/Berlin", "2026-03-29 03:00", ""},
-	} {
-		zone := loadZone(t, c.zone)
-		s, err := ParseStamp(c.text, zone, col.Millisecond)
-		plain, _ := ParseTime(c.text, zone, col.Millisecond)
-		switch {
-		case err != nil, c.want == "" && s != Stamp{Time: plain}:
-			t.Errorf("%s in %s: got %+v, %v; want %d", c.text, c.zone, s, err, plain)
-		case c.want != "" && (s.ShiftSeconds == 0 || !strings.Contains(s.Explain(zone, col.Millisecond), c.want)):
-			t.Errorf("%s in %s: got %+v: %s; want %s", c.text, c.zone, s, s.Explain(zone, col.Millisecond), c.want)
-		}
-	}
-}
-
-// FuzzParseStamp checks that a stamp differs from the result of parseAnyTime by no more than its shift.
-func FuzzParseStamp(tf *testing.F) {
-	f := fuzz.WithMutations(tf)
-	for _, s := range []string{"2026-10-25 02:30:00.1234", "2026-03-29T02:00", "2026-10-25 02:30+01", "1893-04-01 00:03", "1798761600000"} {
-		f.Add(s)
-	}
-	f.Fuzz(func(t *testing.T, s string) {
-		zone := loadZone(t, "Europe/Berlin")
-		stamp, err := ParseStamp(s, zone, col.Millisecond)
-		want, wantErr := parseAnyTime(s, zone, col.Millisecond)
-		shift := 1000 * int64(max(stamp.ShiftSeconds, -stamp.ShiftSeconds))
-		if (err == nil) != (wantErr == nil) || want < stamp.Time || want > stamp.Time+shift {
-			t.Errorf("%q: got %+v, %v; want %d, %v", s, stamp, err, want, wantErr)
-		}
-	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -65,16 +66,11 @@ func (p *parser) windowOffset() Duration {
 		return p.windowDuration()
 	}
 	written := p.stringLit()
-	sc := timeScanner{rest: written}
-	hour, minute := sc.number(1, 2), 0
-	if sc.accept(":") {
-		minute = sc.number(2, 2)
-	}
-	sc.accept(":00")
-	if sc.bad || sc.rest != "" || hour > 23 || minute > 59 {
+	minutes, ok := calendar.ParseClock(written)
+	if !ok {
 		p.fail(errorf(errcode.IntervalOffset, "Value out of range: INTERVAL: '%s' is not a time of day such as '06:00'", clip(written)))
 	}
-	return Duration{N: int64(60*hour + minute), Unit: UnitClock}
+	return Duration{N: int64(minutes), Unit: UnitClock}
 }
 
 // session parses the arguments of SESSION.

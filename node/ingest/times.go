@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file handles the timestamps that the text of an INSERT leaves in doubt (sql.Doubt), or that are
+// This file handles the timestamps that the text of an INSERT leaves in doubt (calendar.Doubt), or that are
 // too far ahead. It runs after the whole statement has been parsed, because a table may have rows in several
 // clauses. Other statements skip it.
 

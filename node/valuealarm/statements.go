@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -97,7 +98,7 @@ func withWarning(list *route.Part, warning string) *route.Part {
 func (s *Service) definition(caller access.Session, q sql.CreateAlarm) (meta.Alarm, error) {
 	created := s.now()
 	if q.Since != "" {
-		since, err := sql.ParseTime(q.Since, caller.Zone, col.Nanosecond)
+		since, err := calendar.ParseTime(q.Since, caller.Zone, col.Nanosecond)
 		if err != nil {
 			return meta.Alarm{}, err
 		}

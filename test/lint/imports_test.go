@@ -45,7 +45,7 @@ func readLayers(t *testing.T) layers {
 
 // basePackages lists the packages that all other packages in layer 0 may import.
 var basePackages = []string{
-	"internal/alloc", "internal/col", "internal/errcode", "internal/id",
+	"internal/alloc", "internal/calendar", "internal/col", "internal/errcode", "internal/id",
 	"internal/network", "internal/printable", "internal/rate", "internal/textfile",
 }
 

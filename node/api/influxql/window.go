@@ -9,6 +9,7 @@ import (
 
 	ql "github.com/influxdata/influxql"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -103,7 +104,7 @@ func (g grid) bounds(at int64) (start, end int64) {
 		start = at - floorMod(at-g.offset, g.width)
 		return start, start + g.width
 	}
-	instant := func(wall int64) int64 { return sql.FirstInstant(time.Unix(0, wall).UTC(), g.zone).UnixNano() }
+	instant := func(wall int64) int64 { return calendar.FirstInstant(time.Unix(0, wall).UTC(), g.zone).UnixNano() }
 	wall := at + g.utcOffset(at)
 	wall -= floorMod(wall-g.offset, g.width)
 	for instant(wall+g.width) <= at { // a repeated hour belongs to the later window

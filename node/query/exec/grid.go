@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -80,7 +81,7 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 
 	if _, inDays := w.Width.Days(); inDays || isShift {
 		// A position is a wall-clock time, in which all days are equally long.
-		g.instant = func(wall int64) int64 { return p.Of(sql.FirstInstant(p.Time(wall), zone)) }
+		g.instant = func(wall int64) int64 { return p.Of(calendar.FirstInstant(p.Time(wall), zone)) }
 		g.position = func(ts int64) int64 {
 			_, seconds := p.Time(ts).In(zone).Zone()
 			return ts + int64(time.Duration(seconds)*time.Second/p.Unit())
@@ -109,7 +110,7 @@ func monthGrid(months int64, offset sql.Duration, env *expr.Env) *Grid {
 	g.offset, _ = offset.Months()
 	shift, _ := offset.Ticks(p)
 	g.instant = func(month int64) int64 {
-		return p.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), zone)) + shift
+		return p.Of(calendar.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), zone)) + shift
 	}
 	g.position = func(ts int64) int64 {
 		at := p.Time(ts - shift).In(zone)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -100,7 +101,7 @@ func TestDayStartsWhenClocksSkipMidnight(t *testing.T) {
 		noon := want.Add(12 * time.Hour)
 		zone, _ := time.LoadLocation(c.zone)
 		start, _ := windowsIn(t, c.zone, c.interval)(noon.UnixMilli())
-		day, _ := sql.ParseTime(c.day, zone, col.Millisecond)
+		day, _ := calendar.ParseTime(c.day, zone, col.Millisecond)
 		today, _ := sql.TimeContext{Now: noon, Zone: zone}.Time(&sql.Call{Name: "today"}, col.Millisecond)
 		if ms := want.UnixMilli(); start != ms || day != ms || today != ms {
 			t.Errorf("%+v: window %d, date %d, TODAY() %d; want %d", c, start, day, today, ms)
@@ -114,7 +115,7 @@ func TestWindows(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := func(s string) int64 {
-		ts, err := sql.ParseTime(s, berlin, col.Millisecond)
+		ts, err := calendar.ParseTime(s, berlin, col.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}

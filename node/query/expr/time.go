@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -17,7 +18,7 @@ func (env *Env) localTime(ts int64) time.Time { return env.Precision.Time(ts).In
 
 // textToTime returns the timestamp that s denotes, or NULL.
 func (env *Env) textToTime(s string) col.Value {
-	ts, err := sql.ParseTime(s, env.Time.Zone, env.Precision)
+	ts, err := calendar.ParseTime(s, env.Time.Zone, env.Precision)
 	if err != nil {
 		return col.Value{}
 	}
@@ -34,7 +35,7 @@ func (env *Env) readTimes(e sql.Expr, column col.Column, args []*Expr, textOf fu
 	var refusal error
 	result := env.strict(column, args, func(v []col.Value) col.Value {
 		s := textOf(v)
-		if _, err := sql.ParseStamp(s, env.Time.Zone, env.Precision); err != nil {
+		if _, err := calendar.ParseStamp(s, env.Time.Zone, env.Precision); err != nil {
 			return col.Value{}
 		}
 		var ts int64
@@ -120,7 +121,7 @@ func compileTimeTruncate(c *call) (*Expr, error) {
 	return c.apply(timestampType, func(v []col.Value) col.Value {
 		_, offset := c.localTime(v[0].Int).Zone()
 		wall := floor(v[0].Int + int64(offset)*int64(time.Second/p.Unit()))
-		return timestamp(p.Of(sql.FirstInstant(p.Time(wall), c.Time.Zone)))
+		return timestamp(p.Of(calendar.FirstInstant(p.Time(wall), c.Time.Zone)))
 	})
 }
 

@@ -200,7 +200,7 @@ func readTimeFields(s, format string) (fields [fieldCount]int, ok bool) {
 	return fields, ok
 }
 
-// formatTimeFields returns the fields as a text for sql.ParseTime, which rejects it if one is out of range.
+// formatTimeFields returns the fields as a text for calendar.ParseTime, which rejects it if one is out of range.
 // Midnight becomes a date alone, which is the start of its day in every zone.
 func formatTimeFields(f [fieldCount]int) string {
 	hour := cmp.Or(f[fieldHour12], f[fieldHour])

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/calendar"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -187,7 +188,7 @@ func (p *planner) instants(clause *sql.Interp) (*exec.Interpolation, error) {
 	if days, inDays := clause.Every.Days(); inDays {
 		precision := p.env.Precision
 		start := precision.Time(from).In(p.env.Time.Zone)
-		spec.Calendar = func(n int64) int64 { return precision.Of(sql.AddDays(start, n*days)) }
+		spec.Calendar = func(n int64) int64 { return precision.Of(calendar.AddDays(start, n*days)) }
 	}
 	return spec, nil
 }

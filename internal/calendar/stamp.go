@@ -1,4 +1,4 @@
-package sql
+package calendar
 
 import (
 	"fmt"
@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file reads the timestamp of a row from text. It is the row's key, so two texts that become one
 // timestamp lose a row. That happens if the precision cuts off the digits in which they differ, and to
-// local times at a change of the clocks. repeated.go has the rule for the latter.
+// local times at a change of the clocks. Package sql has the rule for the latter.
 
 // A Stamp is the timestamp of a row, with what its text has left in doubt.
 type Stamp struct {
@@ -27,22 +28,23 @@ type Doubt struct {
 
 // ParseStamp is like ParseTime for the timestamp of a row. A date alone is never in doubt.
 func ParseStamp(s string, zone *time.Location, p col.Precision) (Stamp, error) {
-	return new(stampParser).parse(s, zone, p)
+	return new(StampParser).Parse(s, zone, p)
 }
 
-// stampParser parses the times of one zone. It saves a lookup in the zone's rules for most of them.
-type stampParser struct {
+// StampParser parses the times of one zone. It saves a lookup in the zone's rules for most of them.
+type StampParser struct {
 	steadyFrom, steadyTo int64 // a range of Unix seconds that is far from any change of the clocks
 }
 
 // maxShift bounds a change of the clocks. Zones that crossed the date line have skipped a day.
 const maxShift = 24 * time.Hour
 
-func (sp *stampParser) parse(s string, zone *time.Location, p col.Precision) (Stamp, error) {
+// Parse is like ParseStamp. All calls must have the same zone.
+func (sp *StampParser) Parse(s string, zone *time.Location, p col.Precision) (Stamp, error) {
 	s = strings.TrimSpace(s)
 	t, local, ok := parseTime(s, zone)
 	if !ok {
-		ts, err := parseAnyTime(s, zone, p)
+		ts, err := ParseAnyTime(s, zone, p)
 		return Stamp{Time: ts}, err
 	}
 
@@ -55,12 +57,12 @@ func (sp *stampParser) parse(s string, zone *time.Location, p col.Precision) (St
 		stamp.CutNanos = int32(t.Nanosecond()) % int32(p.Unit())
 	}
 	var err error
-	stamp.Time, err = toTimestamp(t, p)
+	stamp.Time, err = ToTimestamp(t, p)
 	return stamp, err
 }
 
 // isSteady reports whether the zone of t keeps its offset for maxShift before and after t.
-func (sp *stampParser) isSteady(t time.Time) bool {
+func (sp *StampParser) isSteady(t time.Time) bool {
 	if t.Unix() <= sp.steadyFrom || t.Unix() >= sp.steadyTo {
 		start, end := t.ZoneBounds()
 		sp.steadyFrom, sp.steadyTo = start.Add(maxShift).Unix(), end.Add(-maxShift).Unix()
@@ -104,4 +106,9 @@ func (s Stamp) Explain(zone *time.Location, p col.Precision) string {
 			"if a sender ignores the change, add it to all its rows, or one would replace another", zone, byNew.Format(layout), offsets)
 	}
 	return fmt.Sprintf("the time zone %s repeats '%s': add the offset %s", zone, byOld.Format(layout), offsets)
+}
+
+// Refusal returns the error for a stamp that has a shift.
+func (s Stamp) Refusal(zone *time.Location, p col.Precision) error {
+	return errcode.Errorf(errcode.OutOfRange, "Value out of range: %s", s.Explain(zone, p))
 }
