@@ -138,8 +138,9 @@ func (h Host) Examine(ctx context.Context) []Finding {
 			}
 		}
 	}
+	zones := checkZoneRules(os.Getenv("ZONEINFO"), systemZones)
 	return slices.Concat(checkUnits(h.Config), checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
-		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), checkZoneRules(os.Getenv("ZONEINFO"), systemZones)}, service)
+		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), zones}, service)
 }
 
 // checkUnits reports the durations and sizes without a unit in the configuration file.

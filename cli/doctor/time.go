@@ -52,8 +52,8 @@ func (h Host) checkFutureLimit(ctx context.Context) []Finding {
 		if cell("name") == conf.MaxFutureTime && cell("value") == "0" {
 			return []Finding{{
 				Check: "future", Level: Todo,
-				Description: "maxFutureTime is 0, which means no limit, so one row from a wrong clock can stay the LAST of its table for years; " +
-					"an upgrade keeps this if it finds rows more than two days ahead",
+				Description: "maxFutureTime is 0, which means no limit, so a row from a wrong clock can stay the LAST " +
+					"of its table for years; an upgrade keeps this if it finds rows more than two days ahead",
 				Action: "set a limit beyond your longest forecast, as in ALTER CLUSTER SET maxFutureTime '30d'",
 			}}
 		}

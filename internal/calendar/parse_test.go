@@ -163,3 +163,20 @@ func FuzzParseStamp(tf *testing.F) {
 		}
 	})
 }
+
+// FuzzParseClock checks that an accepted time of day has the meaning that package time gives it.
+func FuzzParseClock(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	for _, s := range []string{"06:00", "6:30", "23:59:00", "24:00", "6"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		minutes, ok := ParseClock(s)
+		if want, err := time.Parse("15:04", s); err == nil && (!ok || minutes != 60*want.Hour()+want.Minute()) {
+			t.Errorf("%q: got %d, %t", s, minutes, ok)
+		}
+		if ok && (minutes < 0 || minutes >= 24*60) {
+			t.Errorf("%q: got %d minutes", s, minutes)
+		}
+	})
+}

@@ -176,7 +176,8 @@ func numeric(v Constant, c *Column) (Value, error) {
 func coerceBool(n Value, v Constant, c *Column) (Value, error) {
 	f := float64(n.Int) + n.Float // only one of them is set
 	if f != 0 && f != 1 {
-		return Value{}, errcode.Errorf(errcode.OutOfRange, "Value out of range: %s does not fit into %s, which takes 0 and 1", v, c.Declaration())
+		return Value{}, errcode.Errorf(errcode.OutOfRange,
+			"Value out of range: %s does not fit into %s, which takes 0 and 1", v, c.Declaration())
 	}
 	return Bool(f == 1), nil
 }

@@ -76,7 +76,8 @@ func ParseNumber(text string, isInteger, minus bool) (Value, error) {
 		case err == nil && !minus:
 			return Value{Type: TypeUBigInt, Int: int64(u)}, nil
 		case base != 10:
-			return Value{}, errcode.Errorf(errcode.Syntax, "syntax error near \"%s\": not a number of at most 64 bits", printable.Clip(text))
+			return Value{}, errcode.Errorf(errcode.Syntax,
+				"syntax error near \"%s\": not a number of at most 64 bits", printable.Clip(text))
 		}
 	}
 

@@ -63,6 +63,8 @@ var notFuzzed = map[string]string{
 	"internal/owner.lookupOwner":                        fromSystem,
 	"node/host/record.parseExit":                        "it compares two words that it has written itself",
 	"node.usableMemory":                                 fromSystem,
+	"cli/doctor.zoneVersion":                            "one word from a file of the operating system",
+	"node/query.Engine.deleteOpForDefinition":           "encoding/base64 decodes what a host has encoded",
 	"node.memTotal":                                     fromSystem,
 	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
 	"node/health/alerts.Sender.testArbitrator":          plainJSON,

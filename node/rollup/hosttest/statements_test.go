@@ -177,7 +177,7 @@ func TestTargetEqualsQuery(t *testing.T) {
 		t.Run(item, func(t *testing.T) {
 			bubble.Run(t, func(t *testing.T) {
 				d := newSummarizedDay(t)
-				d.run("DROP STREAM s")
+				d.run("DROP STREAM s; ALTER CLUSTER SET maxFutureTime '30d'")
 				for i, hour := range []int{1, 2, 3, 4, 5, 6, 30, 31, 70, 71, 72} {
 					d.run(fmt.Sprintf("INSERT INTO d.t%d USING d.m TAGS (%[1]d) (ts, v) VALUES (DAY + %dh, %d) (DAY + %[2]dh + 30m, 9)", i%2, hour, 100*i))
 				}

@@ -238,6 +238,7 @@ func TestCreateChecksAndWarns(t *testing.T) {
 func TestClockAheadMakesRulePartial(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		s := startSite(t, 1)
+		s.Exec("ALTER CLUSTER SET maxFutureTime '0'")
 		s.write("tanks,area=a,tank=north level=50", "tanks,area=a,tank=planned level=50", s.ago(-20*time.Second, "tanks,area=a,tank=fast level=50"),
 			s.ago(-time.Hour, "tanks,area=a,tank=planned target=70"), s.ago(-time.Hour, "tanks,area=b,tank=other level=50"))
 		const full = "full ON plant.tanks WHEN level > 90 AND area = 'a'"
