@@ -138,9 +138,8 @@ func (h Host) Examine(ctx context.Context) []Finding {
 			}
 		}
 	}
-	zones := checkZoneRules(os.Getenv("ZONEINFO"), systemZones)
 	return slices.Concat(checkUnits(h.Config), checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
-		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), zones}, service)
+		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), checkZoneRules(h.PID)}, service)
 }
 
 // checkUnits reports the durations and sizes without a unit in the configuration file.

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
@@ -13,8 +16,18 @@ import (
 // systemZones is the directory of the package tzdata.
 const systemZones = "/usr/share/zoneinfo"
 
-// checkZoneRules says where a host that starts now reads the rules of time zones. dirs are searched in order.
-func checkZoneRules(dirs ...string) Finding {
+// checkZoneRules says where the host with process ID pid, which may be zero, reads the rules of time zones.
+func checkZoneRules(pid int) Finding {
+	dirs := []string{systemZones}
+	if process, err := procfs.NewProc(pid); err == nil {
+		environment, _ := process.Environ() // only its owner and root may read it
+		for _, variable := range environment {
+			if dir, found := strings.CutPrefix(variable, "ZONEINFO="); found {
+				dirs = []string{dir, systemZones}
+			}
+		}
+	}
+
 	for _, dir := range dirs {
 		if _, err := os.Stat(dir); err == nil {
 			return okFinding("time zones", "the rules come from %s%s; a host keeps them until it restarts", dir, zoneVersion(dir))

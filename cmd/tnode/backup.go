@@ -113,7 +113,7 @@ func restoreCommand() *cli.Command {
 			&cli.BoolFlag{Name: "without-key", Usage: "with --users, accept accounts that no recovery key authenticates"},
 			&cli.StringFlag{
 				Name:  "from",
-				Usage: "restore only rows at or after `TIME`, such as 2026-12-22T08:00+01:00; in the cluster's zone, also without offset",
+				Usage: "restore only rows at or after `TIME`, such as 2026-12-22T08:00+01:00; the offset is optional in the cluster's zone",
 			},
 			&cli.StringFlag{Name: "to", Usage: "restore only rows before `TIME`"},
 			&cli.StringFlag{Name: "as", Usage: "restore the database as `NAME`, with REPLICATE 0 so that no pipe replicates it"},

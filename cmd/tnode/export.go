@@ -17,7 +17,7 @@ func exportCommand() *cli.Command {
 		Flags: csvFlags(
 			&cli.StringFlag{
 				Name:  "from",
-				Usage: "export only rows at or after `TIME`, such as 2026-12-22T08:00+01:00; in the cluster's zone, also without offset",
+				Usage: "export only rows at or after `TIME`, such as 2026-12-22T08:00+01:00; the offset is optional in the cluster's zone",
 			},
 			&cli.StringFlag{Name: "to", Usage: "export only rows before `TIME`"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing FILE"},

@@ -335,14 +335,14 @@ const (
 	LineSyntax = 0x021B
 
 	// OutOfRange reads "Value out of range".
-	// A number or a duration in the statement is too large or too small for its place.
+	// A number or a duration in the statement is too large or too small for its place, or a local time occurs twice or never.
 	// See tnode help reference/sql#types.
 	OutOfRange = 0x0224
 
 	// Timestamp reads "timestamp out of range" or "older than KEEP allows".
 	// The row is older than `KEEP` or `MAX_BACKFILL` allows, or too far in the future. If the date in the text is wrong,
 	// check the device's clock, and whether it sends numbers in the database's `PRECISION`. If the date is right, lengthen
-	// that option.
+	// that option, or `maxFutureTime`.
 	// See tnode help data/tables#set-how-long-rows-are-kept.
 	Timestamp = 0x060B
 
@@ -427,7 +427,7 @@ const (
 
 	// DeleteWhere reads "DELETE takes one time range".
 	// `DELETE` accepts only a time range and conditions on tags. It cannot select rows by their values.
-	// It also refuses a number that looks like a time in another unit: write the time in quotes.
+	// It also refuses a bound that is not certainly a time: write the time in quotes.
 	// See tnode help data/alter-tables#delete-rows.
 	DeleteWhere = 0x2655
 )

@@ -107,7 +107,7 @@ var Grammar = []Topic{{
 	Name:   "INSERT SELECT",
 	Syntax: "INSERT INTO [db.]table [(column, ...)] query",
 	Text: "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp. " +
-		"A value that does not fit its column or its CAST is an error, and so are two rows with the same timestamp. " +
+		"A value that does not fit its column, or a CAST outside an aggregate, is an error, and so are two rows with the same timestamp. " +
 		"A result of more than 500,000 rows may need ORDER BY its timestamp for that check. " +
 		"The statement is not atomic: after an error, the rows written so far remain. " +
 		"But if it reads the table that it writes, it first checks all rows, which must then fit into statementMemory.",

@@ -45,8 +45,8 @@ func (l FutureLimit) Newest(p col.Precision) int64 {
 // Error returns the error for a timestamp beyond the limit. It wraps fault.ErrOutOfRange.
 func (l FutureLimit) Error(p col.Precision, ts int64) error {
 	return fmt.Errorf("%w: %s is further ahead than maxFutureTime (%s): check the sender's clock and precision; "+
-		"for forecasts, raise it, as in ALTER CLUSTER SET maxFutureTime '30d'",
-		fault.ErrOutOfRange, p.Time(ts).UTC().Format(time.RFC3339), printable.Duration(l.ahead))
+		"for forecasts, raise it, as in ALTER CLUSTER SET maxFutureTime '%dd'",
+		fault.ErrOutOfRange, p.Time(ts).UTC().Format(time.RFC3339), printable.Duration(l.ahead), max(30, int(2*l.ahead.Hours()/24)))
 }
 
 // checkFuture returns an error if a row of t is beyond the limit of the write.

@@ -96,7 +96,7 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		w.names = all
 	}
 	returned := len(result.Columns)
-	if s.checksCasts {
+	if s.unchecked != nil {
 		returned--
 	}
 	if len(w.names) != returned {
@@ -165,7 +165,7 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	if w.checksCasts {
+	if w.unchecked != nil {
 		if err := w.checkCasts(b, rows); err != nil {
 			return err
 		}

@@ -70,8 +70,8 @@ type selection struct {
 	sampling *route.Sampling // of Task.Sample
 	tagHint  *route.TagHint  // of Task.Select
 
-	findsSamples bool // the statement is that of Task.FindSamples
-	checksCasts  bool // the last column of the query is that of withCastCheck
+	findsSamples bool          // the statement is that of Task.FindSamples
+	unchecked    sql.Statement // if not nil, the statement before withCastCheck has added a column
 }
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT for c. It releases the memory for
@@ -93,9 +93,9 @@ func (e *Engine) runQuery(ctx context.Context, parsed sql.Statement, c Call) (*R
 // execute computes the first page of the statement. w is nil if share is that of a Task.
 func (s *selection) execute(ctx context.Context, text string, w *memory.Work, share *memory.Share) (*Result, error) {
 	if q, ok := s.parsed.(*sql.InsertSelect); ok {
-		if checked := withCastCheck(q.Query); checked != nil {
-			q = new(*q)
-			q.Query, s.parsed, s.checksCasts = checked, q, true
+		if checked, canFail := withCastCheck(q.Query); canFail {
+			s.unchecked, q = q, new(*q)
+			s.parsed, q.Query = q, checked
 		}
 	}
 
@@ -155,6 +155,8 @@ func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName
 		switch {
 		case s.localSchema && (invalid || altered):
 			s.localSchema = false
+		case invalid && s.unchecked != nil:
+			s.parsed, s.unchecked = s.unchecked, nil
 		case altered && try < route.MaxAttempts-1 && loop.Pause(ctx, alterBackoff<<try) == nil:
 			try++
 		case altered && !s.mixedSchemas:

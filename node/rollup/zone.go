@@ -56,7 +56,7 @@ func (s *Service) checkZone(c *zoneClaim) error {
 func (c *comparison) loadStored(ctx context.Context, span block.Range) (err error) {
 	read := span
 	if c.FollowsZone() {
-		read.From = c.window(span.From - 1).From
+		read = block.Range{From: c.window(span.From - 1).From, To: c.window(span.To).To}
 	}
 	c.stored, err = c.collect(ctx, c.memory, c.definition.stored(c.pr.columns, c.childNames(c.tables), read))
 	if err != nil || !c.FollowsZone() {
@@ -68,9 +68,12 @@ func (c *comparison) loadStored(ctx context.Context, span block.Range) (err erro
 			if start := c.nearestStart(at); rows[start] == nil {
 				delete(rows, at)
 				rows[start] = row
+				if start == span.To { // otherwise the rows between the two starts would be in no result
+					c.stale = c.stale.Union(block.Ranges{c.window(start)}.Within(c.bounds.From, c.bounds.To))
+				}
 			}
 		}
-		maps.DeleteFunc(rows, func(start int64, _ []col.Value) bool { return start < span.From })
+		maps.DeleteFunc(rows, func(start int64, _ []col.Value) bool { return start < span.From || start >= span.To })
 	}
 	return nil
 }
@@ -94,5 +97,6 @@ func (s sourceTable) move(ctx context.Context, pr *projection, row, old []col.Va
 	if !isReplaced {
 		return nil
 	}
+	s.stale = s.stale.Union(block.Ranges{s.window(row[0].Int - 1)}.Within(s.bounds.From, s.bounds.To)) // its end has moved too
 	return s.target.add(ctx, s.table, pr, row, nil)
 }

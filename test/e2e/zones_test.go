@@ -52,12 +52,6 @@ func TestUpdateOfZoneRules(t *testing.T) {
 
 			// Each meter has a row at noon of each day.
 			noon := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -5).Add(2 * time.Hour)
-			write := func(value int) {
-				for n := range meters * days {
-					query(t, pair.Client, fmt.Sprintf("INSERT INTO d.m%d USING d.meters TAGS (0) VALUES (%d, %d)",
-						n/days, noon.AddDate(0, 0, n%days).UnixMilli(), value))
-				}
-			}
 			// awaitDays waits until a statement returns the start of each day at an offset, and a sum.
 			awaitDays := func(h *process, statement string, offset, sum int) {
 				t.Helper()
@@ -81,7 +75,10 @@ func TestUpdateOfZoneRules(t *testing.T) {
 
 			query(t, pair.Client, "CREATE DATABASE d VGROUPS 2")
 			query(t, pair.Client, "CREATE STABLE d.meters (ts TIMESTAMP, m3 INT) TAGS (n INT)")
-			write(1)
+			for n := range meters * days {
+				query(t, pair.Client, fmt.Sprintf("INSERT INTO d.m%d USING d.meters TAGS (0) VALUES (%d, 1)",
+					n/days, noon.AddDate(0, 0, n%days).UnixMilli()))
+			}
 			query(t, inGuam(a), "CREATE STREAM s INTO d.daily AS SELECT _wstart, SUM(m3) AS m3 FROM d.meters PARTITION BY tbname INTERVAL(1d)")
 			awaitDays(a, stored, 10, meters)
 			awaitDays(b, direct, 10, meters)
@@ -99,8 +96,10 @@ func TestUpdateOfZoneRules(t *testing.T) {
 
 			restart(a)
 			pair.AwaitHealthy()
-			write(2)
-			awaitDays(b, stored, hours, 2*meters)
+			for meter := range meters { // a late row for the middle day also moves the days around it
+				query(t, pair.Client, fmt.Sprintf("INSERT INTO d.m%d VALUES (%d, 0)", meter, noon.Add(25*time.Hour).UnixMilli()))
+			}
+			awaitDays(b, stored, hours, meters)
 		})
 	}
 }

@@ -227,8 +227,9 @@ var sections = []struct {
 				" NS (fraction); and TZH (zone). A name follows the case of its pattern. Text in double quotes is copied.",
 			Example: "SELECT TO_CHAR(ts, 'Dy HH24:MI:SS') FROM well"},
 		{Name: "to_timestamp", params: params{textS, textClass.named("format")}, scalar: compileToTimestamp,
-			Description: "Reads a time with the patterns of TO_CHAR. Missing fields are those of 1970-01-01 00:00:00.",
-			Example:     "SELECT TO_TIMESTAMP('01/03/2026', 'dd/mm/yyyy')"},
+			Description: "Reads a time with the patterns of TO_CHAR, which must cover the whole text; TZH reads an offset. " +
+				"Missing fields are those of 1970-01-01 00:00:00.",
+			Example: "SELECT TO_TIMESTAMP('01/03/2026', 'dd/mm/yyyy')"},
 		{Name: "date", params: params{timeT}, scalar: compileDate,
 			Description: "The date, as a text.", Example: "SELECT DATE('2026-03-01 06:00:00')"},
 		{Name: "week", params: params{timeT, integerClass.named("mode").oneOf("0 1 2 3 4 5 6 7").optional()},

@@ -175,7 +175,7 @@ func compileToTimestamp(c *call) (*Expr, error) {
 const noZone = math.MaxInt
 
 // readTimeFields reads s according to a format. It ignores spaces, and accepts any punctuation or
-// nothing in place of literal text.
+// nothing in place of literal text. The format must cover all of s, because the rest could be an offset.
 func readTimeFields(s, format string) (fields [fieldCount]int, ok bool) {
 	fields = [fieldCount]int{fieldYear: 1970, fieldMonth: 1, fieldDay: 1, fieldZoneHours: noZone}
 	for format != "" {
@@ -197,7 +197,10 @@ func readTimeFields(s, format string) (fields [fieldCount]int, ok bool) {
 			s = s[1:]
 		}
 	}
-	return fields, ok
+	if fields[fieldZoneHours] != noZone {
+		s = strings.TrimPrefix(strings.TrimPrefix(s, ":"), "00")
+	}
+	return fields, ok && strings.TrimSpace(s) == ""
 }
 
 // formatTimeFields returns the fields as a text for calendar.ParseTime, which rejects it if one is out of range.
