@@ -72,6 +72,7 @@ type Host struct {
 	losses    chan core.WritesLost      // capacity maxLosses; further ones are only logged
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
+	lull      loop.Lull                 // interrupts background work while the disk is measured (R51)
 	lowOnDisk atomic.Bool               // disk space is low
 	diskSlow  atomic.Bool               // Machine.DiskSlow at the last tick
 	awaits    atomic.Bool               // Machine.AwaitsPeers at the last tick
@@ -84,6 +85,7 @@ type Host struct {
 		statuses   []Status
 		ticked     time.Duration       // time of the last publish, relative to start
 		diskHung   time.Duration       // Machine.DiskHung at the last tick
+		applyStuck time.Duration       // Machine.ApplyStuck at the last tick
 		health     core.HostHealth     // Machine.Health at the last tick
 		heartbeats core.HeartbeatStats // Machine.HeartbeatStats at the last tick
 		history    History
@@ -152,6 +154,9 @@ func (h *Host) EndPeerWait(g id.Group) { h.inbox.put(core.EndPeerWait{Group: g})
 
 // Losses returns a channel that receives the losses of committed entries that this host finds as a leader.
 func (h *Host) Losses() <-chan core.WritesLost { return h.losses }
+
+// Lull returns the Lull to which all background work on this host's disk must yield (R51).
+func (h *Host) Lull() *loop.Lull { return &h.lull }
 
 // DiskSlow reports whether this host's disk is much slower than that of another host (R51).
 func (h *Host) DiskSlow() bool { return h.diskSlow.Load() }
@@ -229,6 +234,9 @@ func (h *Host) loop(ctx context.Context) {
 
 		events, after := h.inbox.take()
 		if ticked {
+			if h.lull.Set(h.machine.WantsLull()) {
+				events = append(events, core.OwnWork{})
+			}
 			events = append(events, core.Tick{})
 		}
 		h.step(events, after, ticked)
@@ -359,6 +367,7 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	h.shared.ticked = now
 	h.shared.statuses = statuses
 	h.shared.diskHung = h.machine.DiskHung()
+	h.shared.applyStuck = h.machine.ApplyStuck()
 	h.shared.health = h.machine.Health()
 	h.shared.heartbeats = h.machine.HeartbeatStats()
 	h.shared.Unlock()
@@ -551,6 +560,13 @@ func (h *Host) SinceTick() time.Duration {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return time.Since(h.start) - h.shared.ticked
+}
+
+// ApplyStuck returns how long a replica has failed to apply an entry, or zero. See [core.Machine.ApplyStuck].
+func (h *Host) ApplyStuck() time.Duration {
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	return h.shared.applyStuck
 }
 
 // DiskHung returns how long a write to this host's disk has been pending, or zero unless the disk

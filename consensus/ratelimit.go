@@ -166,6 +166,9 @@ func (h *Host) Throttle(ctx context.Context, bytes int) error {
 // ThrottleWork is like Throttle, for a task that sends less than it reads or computes. workBytes counts
 // towards the rate that protects writes, and sentBytes towards Config.SnapshotBytesPerSecond.
 func (h *Host) ThrottleWork(ctx context.Context, workBytes, sentBytes int) error {
+	if err := h.lull.Yield(ctx, nil); err != nil {
+		return err
+	}
 	return loop.Pause(ctx, h.limiter.takeWork(workBytes, sentBytes, urgentProfile))
 }
 

@@ -172,6 +172,9 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openResponse, c Inco
 
 	loggedAt := time.Now()
 	for end := false; !end; {
+		if err := h.lull.Yield(ctx, nil); err != nil {
+			return err
+		}
 		resp, err := h.fetchCall(ctx, f.From, callReadSnapshot, at.encode(), 0)
 		if err != nil {
 			return err

@@ -316,7 +316,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 		if !s.respondedAt.IsZero() {
 			wait = max(wait, h.limiter.linkPause(began.Sub(s.respondedAt)))
 		}
-		err := loop.Pause(ctx, wait)
+		err := cmp.Or(loop.Pause(ctx, wait), h.lull.Yield(ctx, nil))
 		s.respondedAt = time.Now()
 		return err
 	})

@@ -56,6 +56,24 @@ func (m *Master) Join(
 	return d, v, nil
 }
 
+// Succeed proposes c if the directory c.Stale has not reported for delay, and reports whether it has. Otherwise the
+// caller may be a copy of a directory that is only restarting. It returns an error while that directory runs.
+func (m *Master) Succeed(ctx context.Context, c command.SucceedDnode, delay time.Duration) (done bool, _ error) {
+	d, _ := m.mnode.View().DnodeOf(c.Stale)
+	if _, running := m.dnodeRunning(d.ID); running {
+		return false, meta.Errorf(errcode.Conflict, "the original of that directory is running")
+	}
+	if f := m.Facts(); f.SilenceOf(time.Now(), d) < delay {
+		return false, nil
+	}
+
+	result, err := m.propose(ctx, meta.Request{}, c)
+	if err == nil {
+		err = result.Error()
+	}
+	return err == nil, err
+}
+
 // dnodeRunning reports whether the directory of dnode n is connected and reporting, in which case it
 // must not be replaced.
 func (m *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {

@@ -78,7 +78,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup,
 		command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover,
 		command.EndSecret, command.SetLevel, command.EndMove, command.EndRound,
-		command.EndSwitchover, command.SwapLease, command.ForgetCrashes, command.NumberJob:
+		command.EndSwitchover, command.SwapLease, command.ForgetCrashes, command.NumberJob, command.SucceedDnode:
 		return command.Reject(errcode.Invalid, "Invalid parameters: %T is an internal command", c), nil
 	}
 

@@ -103,7 +103,7 @@ func (l *liar) countLog(text string) int {
 
 // openCalls are the methods that a peer without the cluster's secret may call, if it has dialled the host. Before
 // you add one, decide what anyone who reaches port 6030 can do with it, and add that to docs/reference/security.md.
-var openCalls = []string{"clock", "cluster.invite", "cluster.join", "cluster.lookup", "host.probe"}
+var openCalls = []string{"clock", "cluster.invite", "cluster.join", "cluster.lookup", "cluster.succeed", "host.probe"}
 
 func TestOnlyMembersReachTheCalls(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {

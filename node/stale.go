@@ -2,13 +2,16 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/data/handback"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/verdict"
 )
@@ -16,8 +19,8 @@ import (
 // A stale data directory is an outdated one, such as one restored from a disk image, or one whose disk has
 // lost synced writes in a power cut. Its host has forgotten acknowledgements and votes, so its vote or
 // its log could undo committed writes (R42).
-// The whole host therefore permanently stops participating in the cluster. The process keeps
-// running so that an operator can read the reason. R35 and R42 are in docs/internals/quorum.md.
+// The whole host therefore stops participating in the cluster under that identity. The process keeps running, so that
+// an operator can read the reason, and asks for a successor (R62). R35, R42 and R62 are in docs/internals/quorum.md.
 //
 //	          rejected by a host, or at startup by the arbitrator
 //	serving ──────────────────────────────────────────────────────▶ stale
@@ -106,6 +109,7 @@ func (n *Node) markStale(r staleRejection) {
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.stopOnly("gossip", "hand-back", "host", "groups")
+	n.seekSuccession(r)
 }
 
 // refuseClients makes the host answer all clients with the reason for r.
@@ -129,6 +133,36 @@ func (n *Node) announceStale(r staleRejection) {
 		return
 	}
 	n.components.start("divergence", func(ctx context.Context) error { return n.announceDivergence(ctx, r.divergedFrom) })
+}
+
+// errSucceeded makes Run start a new Node, which sets the stale files aside.
+var errSucceeded = errors.New("the cluster has approved a successor of this data directory")
+
+// seekSuccession begins to ask for a successor, unless this is a running clone, or may have rows that the cluster lacks.
+func (n *Node) seekSuccession(r staleRejection) {
+	if r.cause != peer.Outdated || !r.divergedFrom.IsZero() {
+		return
+	}
+	n.components.start("succession", func(ctx context.Context) error {
+		if n.host.SeekSuccession(ctx) {
+			n.succeeded.Wake()
+		}
+		<-ctx.Done()
+		return nil
+	})
+}
+
+// succeed completes an approved succession.
+func (n *Node) succeed() error {
+	if n.record.SuccessorApproved().IsZero() {
+		return nil
+	}
+	if err := handback.Discard(n.config.DataDir); err != nil { // the old WAL has these entries
+		return err
+	}
+	n.log.Warn("replacing the stale data directory; this host copies all rows again, and nothing is left to do",
+		"old_files", filepath.Join(n.config.DataDir, "replaced"))
+	return host.Succeed(n.config.DataDir, n.record)
 }
 
 // isStale reports whether the data directory is known to be stale.
@@ -186,6 +220,7 @@ func (n *Node) startStale(r staleRejection) {
 	n.announceStale(r)
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)
+	n.seekSuccession(r)
 	n.components.start("clock", n.clock.Run)
 	n.components.start("alarms", n.alarms.Run)
 	n.components.start("notifier", n.alerts.Run)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -22,7 +23,7 @@ import (
 // the entry calls LoggedRows, and the leader calls StoreLogged. Both run in the caller's goroutine.
 //
 // No byte of the entry enters the log again. The leader decodes each block with the current schema, and passes the rows to
-// Write, which validates them like those of a client. They keep their versions, so they lose to every later write and DELETE.
+// Write, which validates them like those of a client. They keep the versions of op.Backdate, so they lose to every later write and DELETE.
 // Their age needs no limit, because a range tombstone stays for as long as KEEP would keep a row that it covers.
 
 // LoggedRows returns the rows of the inserts in a log entry, and describes the parts that it omits. This replica must have
@@ -75,44 +76,83 @@ func nameTable(c *catalog.Catalog, stables map[catalog.ObjectID]*catalog.Stable,
 	return op.LoggedRows{}, false
 }
 
-// StoreLogged writes rows that another host has taken from its log. It is idempotent, and skips the statements that this
-// vgroup has recently executed (R46). It returns the number of rows that it has written, and why it can never write some others.
+// HandedBack is the result of StoreLogged.
+type HandedBack struct {
+	Written int64   // the number of rows
+	Refused []error // why some others can never be written
+	Waiting []int   // the indexes of the blocks whose table is in the trash
+}
+
+// StoreLogged writes rows that another host has taken from its log. index is that of their entry, or zero if the entry was not
+// of this vgroup. It is idempotent, and skips the statements that this vgroup has recently executed (R46).
 //
 // After an error, which is one of Read or Write, the caller should repeat the call later.
-func (v *Vnode) StoreLogged(ctx context.Context, list []op.LoggedRows) (written int64, refused []error, _ error) {
+func (v *Vnode) StoreLogged(ctx context.Context, list []op.LoggedRows, index id.Index) (HandedBack, error) {
 	if err := v.Read(ctx); err != nil {
-		return 0, nil, err
+		return HandedBack{}, err
 	}
 
-	w := loggedWriter{v: v, dropped: map[string]time.Time{}}
-	for _, t := range v.Trashed() {
-		w.dropped[t.Name] = time.UnixMilli(t.Dropped) // the last drop of a name comes last
-	}
-
+	w := loggedWriter{v: v, fork: catalog.ObjectID(index) << catalog.PositionBits}
+	w.listTrash()
 	for i := range list {
-		if _, executed := v.Outcome(list[i].Statement); executed {
+		r := &list[i]
+		if _, executed := v.Outcome(r.Statement); executed {
 			continue
 		}
-		if err := w.add(ctx, &list[i]); err != nil {
-			return w.written, w.refused, err
+		if w.awaitsUndrop(r) {
+			w.Waiting = append(w.Waiting, i)
+		} else if err := w.add(ctx, r); err != nil {
+			return w.HandedBack, err
 		}
 	}
 	if err := w.flush(ctx); err != nil {
-		return w.written, w.refused, err
+		return w.HandedBack, err
 	}
-	return w.written, w.refused, v.ConfirmCopies(ctx)
+	return w.HandedBack, v.ConfirmCopies(ctx)
 }
 
 // loggedWriter holds the state of one call of StoreLogged. It combines the blocks of different tables into one statement.
 type loggedWriter struct {
-	v       *Vnode
-	dropped map[string]time.Time // by name, the last DROP of each table in the trash
+	v    *Vnode
+	fork catalog.ObjectID // the position that the rows would have had in this log; zero if unknown
+
+	inTrash      map[creation]bool // the tables and super tables in the trash, with the children of the latter
+	droppedSince map[string]bool   // the names of the tables that have entered the trash since fork
 
 	batch      [][]op.TableRows // for each table of the next statement, its mentions
 	batchBytes int              // their decoded size
 
-	written int64
-	refused []error
+	HandedBack
+}
+
+// A creation identifies a table or super table, as op.LoggedRows does.
+type creation struct {
+	name string
+	at   hlc.Timestamp
+}
+
+func (w *loggedWriter) listTrash() {
+	w.inTrash, w.droppedSince = map[creation]bool{}, map[string]bool{}
+	c := w.v.current.Load().Catalog()
+	for _, t := range c.Trashed() {
+		if t.Table != nil {
+			w.inTrash[creation{t.Name, hlc.At(t.Table.Created)}] = true
+			w.droppedSince[t.Name] = t.Pos >= w.fork // the last drop of a name comes last
+			continue
+		}
+		w.inTrash[creation{t.Name, hlc.At(t.Stable.Created)}] = true
+		for _, child := range c.StoredChildren(t.Stable) {
+			w.inTrash[creation{child.Name, hlc.At(child.Created)}] = true
+		}
+	}
+}
+
+// awaitsUndrop reports whether an UNDROP may still bring back the table of r.
+func (w *loggedWriter) awaitsUndrop(r *op.LoggedRows) bool {
+	if r.Stable == "" {
+		return w.inTrash[creation{r.Table, r.Created}]
+	}
+	return w.inTrash[creation{r.Stable, r.Created}] || w.droppedSince[r.Table] && w.v.Table(r.Table) == nil
 }
 
 // add adds one block to the next statement. It returns only errors that may be temporary.
@@ -132,7 +172,7 @@ func (w *loggedWriter) add(ctx context.Context, r *op.LoggedRows) error {
 
 	mentions, decodedBytes, err := w.decode(r)
 	if err != nil {
-		w.refused = append(w.refused, fmt.Errorf("table %s: %w", r.Table, err))
+		w.Refused = append(w.Refused, fmt.Errorf("table %s: %w", r.Table, err))
 	} else if len(mentions) > 0 {
 		w.batch = append(w.batch, mentions)
 		w.batchBytes += decodedBytes
@@ -153,14 +193,14 @@ func (w *loggedWriter) flush(ctx context.Context) error {
 // write writes tables as one statement. If that is refused, it divides them, so that one table cannot keep the others out.
 func (w *loggedWriter) write(ctx context.Context, tables [][]op.TableRows) error {
 	result, err := w.v.Write(ctx, op.Statement{Op: op.Insert{Tables: slices.Concat(tables...)}})
-	w.written += result.Rows
+	w.Written += result.Rows
 
 	permanent := []error{fault.ErrTooLarge, fault.ErrTooLong, fault.ErrWrongType, fault.ErrBadStatement, fault.ErrStableExists}
 	if !slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) }) {
 		return err
 	}
 	if len(tables) == 1 {
-		w.refused = append(w.refused, fmt.Errorf("table %s: %w", tables[0][0].Table, err))
+		w.Refused = append(w.Refused, fmt.Errorf("table %s: %w", tables[0][0].Table, err))
 		return nil
 	}
 
@@ -229,8 +269,7 @@ func (w *loggedWriter) findTable(c *catalog.Catalog, r *op.LoggedRows) (op.Table
 		same = t != nil && hlc.At(t.Created) == r.Created
 	} else {
 		// A later insert may have created the child, so only the trash shows whether a DROP came in between.
-		droppedSince := w.dropped[r.Table].After(r.Version.HLCTime.Time())
-		same = s != nil && hlc.At(s.Created) == r.Created && (t == nil || t.Stable == s) && !droppedSince
+		same = s != nil && hlc.At(s.Created) == r.Created && (t == nil || t.Stable == s) && !w.droppedSince[r.Table]
 	}
 	if !same {
 		return table, nil, errDroppedSince
@@ -240,6 +279,11 @@ func (w *loggedWriter) findTable(c *catalog.Catalog, r *op.LoggedRows) (op.Table
 		schema := t.Schema()
 		table.ID, table.SchemaHash = t.ID, schema.Hash()
 		return table, schema, nil
+	}
+
+	// A purged table leaves no trace of its name.
+	if !w.v.UndisturbedSince(s, w.fork) {
+		return table, nil, fmt.Errorf("%w: it may have been dropped after the write", fault.ErrNoTable)
 	}
 
 	schema := s.Schema()

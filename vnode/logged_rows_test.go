@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
@@ -27,6 +28,9 @@ type fork struct {
 	master, standby *site
 	clock           time.Time
 }
+
+// lostIndex returns the index of the last entry that lose has written.
+func (f *fork) lostIndex() id.Index { return f.standby.Vnode.Applied() }
 
 func newFork(t testing.TB, past ...op.Op) *fork {
 	f := &fork{clock: testNow}
@@ -56,9 +60,9 @@ func (f *fork) lose(s op.Statement) []op.LoggedRows {
 
 func storeLogged(t testing.TB, v *Vnode, rows []op.LoggedRows) (refused int) {
 	t.Helper()
-	_, reasons, err := v.StoreLogged(t.Context(), rows)
+	result, err := v.StoreLogged(t.Context(), rows, v.Applied()+1)
 	must(t, err)
-	return len(reasons)
+	return len(result.Refused)
 }
 
 func tableText(t testing.TB, v *Vnode, table string) string {
@@ -84,30 +88,32 @@ func TestLoggedRowsLoseToLaterStatements(t *testing.T) {
 	exists := ops(pump(0, 9, 9))
 
 	for name, c := range map[string]struct {
-		past    []op.Op
-		lost    op.Insert
-		later   []op.Op
-		want    string
-		refused int
+		past  []op.Op
+		lost  op.Insert
+		later []op.Op
+		want  string
+		fate  string
 	}{
-		"nothing happens":          {exists, pump(1, 1, 1), nil, "p 0 9 9, p 1 1 1", 0},
-		"an older value":           {exists, pump(0, 1, 1), nil, "p 0 1 1", 0},
-		"a newer value":            {exists, pump(1, 1, 1, 2, 2, 2), ops(firstColumn(pump(1, 7, 7))), "p 0 9 9, p 1 7 1, p 2 2 2", 0},
-		"a DELETE":                 {exists, pump(1, 1, 1, 2, 2, 2), ops(op.Delete{Table: "p", Range: first}), "p 0 9 9, p 2 2 2", 0},
-		"a written NULL":           {exists, withNull(pump(0, 1, 1), 0), nil, "p 0 null 1", 0},
-		"an omitted column":        {exists, firstColumn(pump(0, 1, 1)), nil, "p 0 1 9", 0},
-		"an added column":          {exists, pump(1, 1, 1), ops(addColumn("st", true, intColumn("c"))), "p 0 9 9 null, p 1 1 1 null", 0},
-		"a dropped column":         {exists, pump(1, 1, 1), ops(dropSecond), "p 0 9, p 1 1", 0},
-		"a dropped table":          {exists, pump(1, 1, 1), ops(drop), "no table", 1},
-		"a table of that name":     {exists, pump(1, 1, 1), ops(op.Trash{Name: "p"}, pump(5, 5, 5)), "p 5 5 5", 1},
-		"a new child":              {nil, pump(1, 1, 1), nil, "p 1 1 1", 0},
-		"a child created again":    {nil, pump(1, 1, 1), ops(pump(5, 5, 5)), "p 1 1 1, p 5 5 5", 0},
-		"and then dropped":         {nil, pump(1, 1, 1), ops(pump(5, 5, 5), drop), "no table", 1},
-		"and then created again":   {nil, pump(1, 1, 1), ops(pump(5, 5, 5), drop, pump(6, 6, 6)), "p 6 6 6", 1},
-		"another super table":      {nil, pump(1, 1, 1), ops(dropStable, createPumps), "no table", 1},
-		"a plain table in the way": {nil, pump(1, 1, 1), ops(createSensor("p")), "", 1},
+		"nothing happens":          {exists, pump(1, 1, 1), nil, "p 0 9 9, p 1 1 1", ""},
+		"an older value":           {exists, pump(0, 1, 1), nil, "p 0 1 1", ""},
+		"a newer value":            {exists, pump(1, 1, 1, 2, 2, 2), ops(firstColumn(pump(1, 7, 7))), "p 0 9 9, p 1 7 1, p 2 2 2", ""},
+		"a DELETE":                 {exists, pump(1, 1, 1, 2, 2, 2), ops(op.Delete{Table: "p", Range: first}), "p 0 9 9, p 2 2 2", ""},
+		"a written NULL":           {exists, withNull(pump(0, 1, 1), 0), nil, "p 0 null 1", ""},
+		"an omitted column":        {exists, firstColumn(pump(0, 1, 1)), nil, "p 0 1 9", ""},
+		"an added column":          {exists, pump(1, 1, 1), ops(addColumn("st", true, intColumn("c"))), "p 0 9 9 null, p 1 1 1 null", ""},
+		"a dropped column":         {exists, pump(1, 1, 1), ops(dropSecond), "p 0 9, p 1 1", ""},
+		"a dropped table":          {exists, pump(1, 1, 1), ops(drop), "no table", "waits"},
+		"a table of that name":     {exists, pump(1, 1, 1), ops(op.Trash{Name: "p"}, pump(5, 5, 5)), "p 5 5 5", "refused"},
+		"a new child":              {nil, pump(1, 1, 1), nil, "p 1 1 1", ""},
+		"a child created again":    {nil, pump(1, 1, 1), ops(pump(5, 5, 5)), "p 1 1 1, p 5 5 5", ""},
+		"and then dropped":         {nil, pump(1, 1, 1), ops(pump(5, 5, 5), drop), "no table", "waits"},
+		"and then created again":   {nil, pump(1, 1, 1), ops(pump(5, 5, 5), drop, pump(6, 6, 6)), "p 6 6 6", "refused"},
+		"and then purged":          {nil, pump(1, 1, 1), ops(pump(5, 5, 5), op.Trash{Name: "p"}), "no table", "refused"},
+		"a dropped super table":    {exists, pump(1, 1, 1), ops(op.Trash{Name: "st", Stable: true, Grace: grace}), "no table", "waits"},
+		"another super table":      {nil, pump(1, 1, 1), ops(dropStable, createPumps), "no table", "refused"},
+		"a plain table in the way": {nil, pump(1, 1, 1), ops(createSensor("p")), "", "refused"},
 		"NULL beside omitted": {
-			ops(pump(0, 9, 9, 1, 9, 9)), joined(withNull(pump(0, 1, 1), 1), firstColumn(pump(1, 2, 2))), nil, "p 0 1 null, p 1 2 9", 0,
+			ops(pump(0, 9, 9, 1, 9, 9)), joined(withNull(pump(0, 1, 1), 1), firstColumn(pump(1, 2, 2))), nil, "p 0 1 null, p 1 2 9", "",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -116,13 +122,33 @@ func TestLoggedRowsLoseToLaterStatements(t *testing.T) {
 			f.master.run(c.later...)
 
 			for range 2 { // the second call changes nothing
-				expect.Equal(t, storeLogged(t, f.master.Vnode, rows), c.refused)
+				result, err := f.master.StoreLogged(t.Context(), rows, f.lostIndex())
+				must(t, err)
+				expect.Equal(t, strings.Repeat("refused", len(result.Refused))+strings.Repeat("waits", len(result.Waiting)), c.fate)
 				expect.Equal(t, tableText(t, f.master.Vnode, "p"), c.want)
 				flushAndCompact(t, f.master.Vnode)
 				expect.Equal(t, tableText(t, f.master.Vnode, "p"), c.want)
 			}
 		})
 	}
+}
+
+// The clock of the lost write was an hour ahead of the next leader's, which has not even reached the last common write.
+func TestBackdatedRowsFollowTheOrderOfTheLog(t *testing.T) {
+	f := newFork(t, createPumps, pump(0, 9, 9))
+	previous := f.standby.AppliedHLCTime()
+	f.clock = testNow.Add(time.Hour)
+	f.standby.run(pump(0, 1, 1, 1, 1, 1))
+	rows, _, err := f.standby.LoggedRows(op.Backdate(f.standby.Log.Entries[len(f.standby.Log.Entries)-1].Data, previous))
+	must(t, err)
+
+	f.clock = testNow.Add(-time.Second)
+	f.master.LeaderChanged(f.master.LeaderTerm()+1, id.UUID{1}, true)
+	f.master.run(pump(1, 0, 0))
+	expect.Equal(t, f.master.AppliedHLCTime() > rows[0].Version.HLCTime, true)
+
+	storeLogged(t, f.master.Vnode, rows)
+	expect.Equal(t, tableText(t, f.master.Vnode, "p"), "p 0 1 1, p 1 0 0")
 }
 
 // Whatever follows the lost write, the master ends with the rows of a replica that has never lost it.
@@ -225,7 +251,7 @@ func TestLoggedRowsWaitForClock(t *testing.T) {
 	rows := f.lose(op.Statement{Op: pump(1, 1, 1)})
 
 	f.clock = testNow
-	_, _, err := f.master.StoreLogged(t.Context(), rows)
+	_, err := f.master.StoreLogged(t.Context(), rows, 0)
 	expect.Equal(t, errors.Is(err, fault.ErrAhead), true, err)
 	f.clock = testNow.Add(2 * maxAhead)
 	storeLogged(t, f.master.Vnode, rows)
@@ -289,7 +315,7 @@ func FuzzStoreLogged(tf *testing.F) {
 		if d.End() != nil {
 			return
 		}
-		if _, _, err := v.StoreLogged(t.Context(), rows); err != nil && !errors.Is(err, fault.ErrAhead) {
+		if _, err := v.StoreLogged(t.Context(), rows, v.Applied()+1); err != nil && !errors.Is(err, fault.ErrAhead) {
 			t.Fatal(err)
 		}
 		mustDigest(t, v)

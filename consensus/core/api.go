@@ -158,6 +158,9 @@ type Status struct {
 	Behind       bool          `json:",omitzero"` // this replica could not serve at once if it led
 	Leaderless   time.Duration `json:"-"`         // how long this replica has known no leader
 	PeerWait     time.Duration `json:"-"`         // how much longer it waits for the other hosts after a boot (R58)
+	// FirstTerm is the first term in which this process has known a leader of the group, or zero. No power cut
+	// can have taken an entry of that or a later term from this replica (R61).
+	FirstTerm id.Term `json:"-"`
 	// Terms describes the committed entries (R53).
 	Terms terms.History `json:"-"`
 }

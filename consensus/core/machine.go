@@ -52,6 +52,7 @@ type Machine struct {
 	state        peer.HostState // as last announced to the other hosts
 	damaged      bool           // the last DiskDamaged
 	speed        diskSpeed      // whether the disk is slow (R51)
+	applying     applyWatch     // whether a state machine is stuck (R43)
 	withdrawn    []id.Group     // the last Withdraw (R52)
 
 	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
@@ -171,6 +172,8 @@ func (m *Machine) handle(e Event) {
 		m.withdrawn = e.Groups
 	case DiskTight:
 		m.tight = e
+	case OwnWork:
+		m.speed.workUntil = m.now + speedSeconds*time.Second
 	case DiskDamaged:
 		m.damaged = e.Damaged
 	case Placement:
@@ -245,6 +248,8 @@ func (m *Machine) fail(g *group, err error) {
 func (m *Machine) tick() {
 	m.ticks++
 	m.watchDisk()
+	m.watchApply()
+	m.speed.observeTick(m.now, m.conf.Tick)
 	m.tickSites()
 	m.announceState()
 	m.expireClaim()

@@ -30,6 +30,7 @@ func (m *Machine) discountPause(now time.Duration) {
 			f.discountPause(pause)
 		}
 		m.restartSilence(g, now, pause)
+		g.appliedAt = now - g.applyDelay(m.now)
 
 		// The leader may have stepped down meanwhile, so it is asked before it counts as absent.
 		for _, p := range g.election.standIn.partners {

@@ -114,6 +114,9 @@ func (m *Machine) successor(g *group) (id.Replica, Cause) {
 		return 0, CauseUnknown
 	}
 	_, why := prefer(best, own)
+	if why == CauseRequested && m.isStuck() {
+		why = CauseDiskHung
+	}
 	// The group's ID spreads the groups over equal voters, and each retry picks the next voter.
 	return equals[(int(g.id)+g.handover.tries)%len(equals)], why
 }
@@ -127,7 +130,7 @@ func (m *Machine) canTakeOver(g *group, r id.Replica, why Cause) bool {
 		return true
 	case m.full: // it would accept no entries as a follower
 		return m.hasQuorumWithoutSelf(g)
-	case !g.ready(), g.conf.joint():
+	case !g.ready() && !m.isStuck(), g.conf.joint():
 		return false
 	case len(g.feeders) == 0, m.inSync(g): // no feeders: g has no arbitrator
 		return true

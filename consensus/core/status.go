@@ -70,7 +70,7 @@ func (m *Machine) status(g *group) Status {
 	v := g.view()
 	s := Status{
 		Group: g.id, Self: g.self, Term: v.Term, Leader: v.Leader, Arbitrator: v.Arbitrator, Formed: v.Formed,
-		Applied: g.applied, Faulty: g.fault,
+		Applied: g.applied, Faulty: g.fault, FirstTerm: g.firstTerm,
 	}
 
 	// The previous result may still be in use, so its slices are reused only if they are unchanged.
@@ -167,3 +167,6 @@ func (g *group) roleOf(m *Machine, r id.Replica) Role {
 	}
 	return RoleSlave
 }
+
+// Remembers reports whether this replica still has every entry of a term that it has ever acknowledged (R61).
+func (s Status) Remembers(term id.Term) bool { return s.FirstTerm != 0 && s.FirstTerm <= term }

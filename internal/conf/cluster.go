@@ -67,6 +67,7 @@ var clusterKeys = []ClusterKey{
 	{Name: "balance"},
 	{Name: MaxFutureTime},
 	{Name: "backupMaxAge"},
+	{Name: "replaceStaleAfter"},
 	{Name: PlainClients},
 	{Name: "electionTimeout", AtStart: true},
 	{Name: "timezone", AtStart: true},

@@ -75,7 +75,8 @@ type Config struct {
 
 	ConflictFile string // receives replicated rows that lose a conflict to newer ones; default none
 
-	BackupMaxAge time.Duration // raises an alarm if a database's last backup is older, 0 to disable; default 7 days
+	ReplaceStaleAfter time.Duration // the wait of a stale data directory for its replacement, 0 to disable; default 15 minutes
+	BackupMaxAge      time.Duration // raises an alarm if a database's last backup is older, 0 to disable; default 7 days
 
 	AlertCommand string // program that sends alarm notifications; default none
 

@@ -137,6 +137,8 @@ func keysOf(c *Config) []key {
 				"it runs when an alarm is raised and when it is cleared, without a shell or arguments"},
 		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "7d", unit: time.Hour, max: 24 * 365,
 			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never"},
+		{name: "replaceStaleAfter", field: &c.ReplaceStaleAfter, defaultValue: "15m", unit: time.Second, max: 3600 * 24 * 365,
+			doc: "how long a host with a stale data directory waits before it replaces that by a copy from the master; 0 means never"},
 		{name: "statementMemory", field: &c.StatementMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; " +
 				"0 means a quarter of the memory available to the process"},

@@ -55,6 +55,13 @@ func (l *Log) Full() bool {
 	return l.mu.pool.noSpace && len(l.mu.pool.spares)+l.freeableLocked() <= l.opt.Reserve
 }
 
+// needsSpareSoon reports whether the active segment is half full, and no spare is ready to follow it.
+func (l *Log) needsSpareSoon() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.mu.pool.spares) == 0 && !l.fitsLocked(l.opt.SegmentBytes/2)
+}
+
 // hasSpaceLocked reports whether ops can be appended without using the reserve. It always returns
 // true while the disk is not full.
 func (l *Log) hasSpaceLocked(ops []Op) bool {

@@ -27,6 +27,8 @@ type WriterConfig struct {
 	Done func(seq uint64)
 	// Full, if not nil, is called when Log.Full changes.
 	Full func(full bool)
+	// Yield, if not nil, is called between the steps that prepare segments. It has the meaning of loop.Lull.Yield.
+	Yield func(ctx context.Context, urgent func() bool) error
 	// Log receives log messages. If nil, they are discarded.
 	Log *slog.Logger
 }
@@ -212,6 +214,9 @@ func (w *Writer) maintain(ctx context.Context) error {
 			}
 			if !did {
 				break
+			}
+			if w.cfg.Yield != nil {
+				_ = w.cfg.Yield(ctx, w.log.needsSpareSoon) // the loop checks ctx
 			}
 		}
 		w.work.Wake() // Maintain may have appended records or found the disk full

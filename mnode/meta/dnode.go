@@ -34,7 +34,9 @@ type Dnode struct {
 	// OfflineSince is the time of the last report of an offline dnode. It is zero while the
 	// dnode is online or only briefly silent.
 	OfflineSince time.Time `json:",omitzero"`
-	Labels       Labels    `json:",omitzero"`
+	// Succeeded is when a stale directory of the dnode last got a successor (command.SucceedDnode).
+	Succeeded time.Time `json:",omitzero" level:"8"`
+	Labels    Labels    `json:",omitzero"`
 	// Configured is the value of the host's setting "labels" when the cluster last adopted it. It
 	// differs from Labels after ALTER DNODE.
 	Configured Labels `json:",omitzero"`

@@ -102,7 +102,7 @@ func (p *planner) trackOfflineDnodes() {
 			continue
 		}
 
-		silent := p.facts.silenceOf(p.now, d)
+		silent := p.facts.SilenceOf(p.now, d)
 		_, fresh := p.facts.FreshReport(p.now, d.ID)
 		switch {
 		case fresh && !d.OfflineSince.IsZero():

@@ -19,8 +19,8 @@ import (
 // A host is in one of three states, where the limit is maxMissedReports status intervals:
 //
 //	fresh      this master has received a report within the limit (FreshReport)
-//	undecided  not fresh, but the master or the host is new: silenceOf is within the limit
-//	overdue    silenceOf exceeds the limit (reportOverdue)
+//	undecided  not fresh, but the master or the host is new: SilenceOf is within the limit
+//	overdue    SilenceOf exceeds the limit (reportOverdue)
 //
 // A host that reports but cannot write is as useless for replicas as a silent one. Both are "down".
 
@@ -110,8 +110,8 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 	maps.DeleteFunc(f.DefinitionResults, func(s DefinitionStep, _ *meta.Error) bool { return !unfinished(s) })
 }
 
-// silenceOf returns how long this master has gone without a report from d.
-func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
+// SilenceOf returns how long this master has gone without a report from d.
+func (f *Facts) SilenceOf(now time.Time, d meta.Dnode) time.Duration {
 	last := now
 	if at, ok := f.FirstSeen[d.UUID]; ok {
 		last = at
@@ -124,13 +124,13 @@ func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
 
 // reportOverdue reports whether d has been silent for more than maxMissedReports status intervals.
 func (f *Facts) reportOverdue(now time.Time, d meta.Dnode) bool {
-	return f.silenceOf(now, d) > maxMissedReports*f.Interval
+	return f.SilenceOf(now, d) > maxMissedReports*f.Interval
 }
 
 // downFor returns how long d has been silent or unable to write.
 func (f *Facts) downFor(now time.Time, d meta.Dnode) time.Duration {
 	r, _ := f.FreshReport(now, d.ID)
-	return max(f.silenceOf(now, d), r.UnwritableFor)
+	return max(f.SilenceOf(now, d), r.UnwritableFor)
 }
 
 // down reports whether downFor exceeds maxMissedReports status intervals.

@@ -87,7 +87,7 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 			return fmt.Sprintf("dnode %d is being dropped", n), false
 		case p.view.Drained(n) && (!there || m.Joining):
 			return fmt.Sprintf("dnode %d is drained", n), false
-		case p.facts.silenceOf(p.now, d) > newReplicaTimeout:
+		case p.facts.SilenceOf(p.now, d) > newReplicaTimeout:
 			return fmt.Sprintf("dnode %d has been unreachable for a minute", n), false
 		case m.Joining && p.facts.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true

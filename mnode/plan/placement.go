@@ -162,7 +162,7 @@ func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Fact
 	current := f.balanceGroup(v, g)
 	for _, n := range c.Hosts {
 		switch d, _ := v.Dnode(n); {
-		case f.silenceOf(now, d) > maxMissedReports*f.Interval || f.Hosts[n].Reason != "":
+		case f.SilenceOf(now, d) > maxMissedReports*f.Interval || f.Hosts[n].Reason != "":
 			return meta.Errorf(errcode.Conflict, "dnode %d is not ready: see SHOW DNODES", n)
 		case slices.Contains(current.Hosts, n):
 		case v.Drained(n):

@@ -147,7 +147,8 @@ func (h *testHost) start() {
 		h.Handle(method, run)
 	}
 	cfg := Config{
-		DataDir: h.dir, EndPoint: h.addr, FirstEP: h.first, SecondEP: addrB, Arbitrator: addrW,
+		ReplaceStaleAfter: func() time.Duration { return time.Minute },
+		DataDir:           h.dir, EndPoint: h.addr, FirstEP: h.first, SecondEP: addrB, Arbitrator: addrW,
 		Interval: time.Second, Version: "test", Cores: 2, Settings: defaultSettings,
 		Retention: func() (time.Duration, bool) { return testGrace, h.diskIsShort.Load() },
 	}

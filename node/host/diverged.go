@@ -55,7 +55,7 @@ func (h *Host) compareWithLeader(ctx context.Context, g meta.Group) error {
 	if len(own.Terms) == 0 { // the replica is not running, or has never had a leader
 		return nil
 	}
-	leader, theirs, err := h.leaderTerms(ctx, g, methodLeads)
+	leader, theirs, err := h.leaderTerms(ctx, g, h.Self(), methodLeads)
 	if err != nil {
 		return err
 	}
@@ -79,11 +79,11 @@ func (h *Host) compareTerms(g id.Group, leader id.UUID, theirs terms.History) er
 	return conflict
 }
 
-// leaderTerms returns the other host that leads g, and the term history that method returns. It does not use
+// leaderTerms returns the host other than except that leads g, and the term history that method returns. It does not use
 // Forward, which would call the local replica if that still acts as a second master.
-func (h *Host) leaderTerms(ctx context.Context, g meta.Group, method string) (id.UUID, terms.History, error) {
+func (h *Host) leaderTerms(ctx context.Context, g meta.Group, except id.UUID, method string) (id.UUID, terms.History, error) {
 	for _, m := range g.DataMembers() {
-		if m.UUID == h.Self() {
+		if m.UUID == except {
 			continue
 		}
 		if reply, err := h.try(ctx, m.UUID, g.ID, method, nil); err == nil {
@@ -98,7 +98,7 @@ func (h *Host) leaderTerms(ctx context.Context, g meta.Group, method string) (id
 // the local replica's, so the caller may delete rows according to the response.
 func (h *Host) AskLeader(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	group, _ := h.View().Group(g)
-	leader, theirs, err := h.leaderTerms(ctx, group, methodLeads)
+	leader, theirs, err := h.leaderTerms(ctx, group, h.Self(), methodLeads)
 	if err != nil {
 		return nil, err
 	}

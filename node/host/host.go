@@ -83,6 +83,8 @@ type Config struct {
 	File map[string]string
 	// Retention returns the least time for which the files of a replaced replica are kept, and whether disk space is too short for that.
 	Retention func() (grace time.Duration, diskIsShort bool)
+	// ReplaceStaleAfter returns how long a stale directory waits for its successor. Zero means that it gets none.
+	ReplaceStaleAfter func() time.Duration
 	// Retrier repeats the opening of a replica at the start after a read error. It may be nil.
 	Retrier *reread.Retrier
 }
@@ -230,6 +232,8 @@ type Host struct {
 	arbitratorErr   atomic.Pointer[error]                        // result of the last lookup call to the arbitrator
 	memberEndPoints atomic.Pointer[[]string]                     // endpoints of other members, from the arbitrator
 	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View
+	successions     sync.Map                                     // id.Host to successionAnswer
+	quietUntil      atomic.Pointer[time.Time]                    // see leavesAlertToMaster
 	probed          atomic.Pointer[map[probeTarget]plan.Unready] // probe results for disconnected dnodes
 	sighting        atomic.Pointer[peer.Sighting]                // the arbitrator's news of the other host of a pair, or nil
 	closedPorts     atomic.Pointer[map[id.UUID]string]           // for core.HostHealth.ClosedPorts

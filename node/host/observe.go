@@ -34,7 +34,7 @@ func (h *Host) Overview() status.Overview {
 		Self: h.Dnode(), Directory: h.Self(), OwnReport: h.Report, LocalStatus: h.groups.Status,
 		Master: h.mnodeLeader(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
 		Links: h.net.Links(), ForeignHosts: h.foreignHosts.values(), Claims: h.claims.values(),
-		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult, ClockSkew: h.cfg.ClockSkew,
+		Stale: h.isStale, Succession: h.successionOf, Gone: h.goneReason, Probed: h.probeResult, ClockSkew: h.cfg.ClockSkew,
 	}
 	in.Problems, in.Tasks = h.problemsAndTasks()
 	if last, _ := h.record.Recovery(); last.Done {
@@ -186,6 +186,9 @@ func (h *Host) AlertDuty() notify.Duty {
 	v := h.View()
 	d := notify.Duty{Self: h.Name(), ClusterName: v.Cluster.Name}
 	if h.Dnode() == 0 || h.Readiness().State == Stale {
+		if h.leavesAlertToMaster() {
+			d.Leader = "the master"
+		}
 		return d // such a host does not track the mnode leader
 	}
 	if leader := h.mnodeLeader(time.Now(), v); leader != 0 {

@@ -59,8 +59,10 @@ const callPush = "host.view"
 func (h *Host) registerCalls() {
 	h.net.HandleAll(peer.CallLookup, h.handleLookup)
 	h.net.HandleAll(callJoin, h.handleJoin)
+	h.net.HandleAll(callSucceed, h.handleSuccession)
 	h.net.Handle(callPush, h.servePush)
 	h.Handle(methodJoin.Serve(h.serveJoin))
+	h.Handle(methodSucceed.Serve(h.serveSuccession))
 	h.Handle(methodExec, h.serveExec)
 	h.Handle(methodView, h.serveView)
 	h.Handle(methodOwnReport, h.serveOwnReport)

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -69,6 +70,13 @@ func (o OldFiles) AwaitsSalvage(rec *record.Record) bool {
 	return !o.since.IsZero() && o.predatesRecovery(rec)
 }
 
+// IsOfPredecessor reports whether o was a replica of the stale directory that rec has succeeded.
+func (o OldFiles) IsOfPredecessor(rec *record.Record) bool {
+	then, _ := record.LoadView(o.Dir) // empty after an error
+	d, known := then.Dnode(rec.Identity().Dnode)
+	return known && d.UUID != rec.Identity().UUID
+}
+
 // ListOldFiles returns the directories that are set aside in dataDir, newest first.
 func ListOldFiles(dataDir string) (list []OldFiles, _ error) {
 	entries, err := os.ReadDir(filepath.Join(dataDir, setAsideName))
@@ -106,11 +114,15 @@ func ListOldFiles(dataDir string) (list []OldFiles, _ error) {
 
 // setAside durably moves dir, if it exists, to the directories that are set aside in dataDir.
 func setAside(dataDir, dir string, rec *record.Record) error {
+	return setAsideAt(dataDir, dir, rec, time.Now())
+}
+
+func setAsideAt(dataDir, dir string, rec *record.Record, at time.Time) error {
 	parent := filepath.Join(dataDir, setAsideName)
 	if err := checkfile.MakeDir(parent); err != nil {
 		return err
 	}
-	name := fmt.Sprintf("%s-%d-%s", time.Now().UTC().Format(setAsideTime), rec.History().Number, filepath.Base(dir))
+	name := fmt.Sprintf("%s-%d-%s", at.UTC().Format(setAsideTime), rec.History().Number, filepath.Base(dir))
 	err := checkfile.Rename(dir, filepath.Join(parent, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -119,6 +131,44 @@ func setAside(dataDir, dir string, rec *record.Record) error {
 		return err
 	}
 	return checkfile.SyncDir(filepath.Dir(dir))
+}
+
+// Succeed completes the succession of a stopped host, if the cluster has approved one (succession.go). It sets the WAL and
+// the replicas aside, and then gives the directory its new identity. After a crash, the next call continues.
+func Succeed(dataDir string, rec *record.Record) error {
+	at := rec.SuccessorApproved()
+	if at.IsZero() {
+		return nil
+	}
+
+	// The WAL gets an earlier name than the replicas, so that ListOldFiles finds it for them.
+	if err := setAsideAt(dataDir, filepath.Join(dataDir, walName), rec, at.Add(-time.Millisecond)); err != nil {
+		return err
+	}
+	if err := setAsideAt(dataDir, ReplicaDir(dataDir, id.Mnode), rec, at); err != nil {
+		return err
+	}
+
+	// A disk that forgets may have replicas that the Record lacks.
+	parent := filepath.Dir(ReplicaDir(dataDir, id.Mnode+1))
+	replicas, err := os.ReadDir(parent)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	then, _ := record.LoadView(dataDir) // see keepView; after an error it is empty
+	for _, e := range replicas {
+		dir := filepath.Join(parent, e.Name())
+		if !e.IsDir() || !strings.HasPrefix(e.Name(), "vnode") {
+			continue
+		}
+		if err := record.SaveView(dir, then); err != nil {
+			return err
+		}
+		if err := setAsideAt(dataDir, dir, rec, at); err != nil {
+			return err
+		}
+	}
+	return rec.BecomeSuccessor()
 }
 
 // keepLog copies the entries that the files of g lack into its directory, before its log is dropped. A failure
@@ -160,7 +210,7 @@ func (h *Host) StoppedDirs(g id.Group) (dirs []string, _ error) {
 // skip that many, so that peers do not take the directory for an older copy (R42).
 const lostWALBatches = 1 << 40
 
-// OpenLog opens the WAL of the host that rec describes. If the WAL is damaged or missing, and other hosts have
+// OpenLog opens the WAL of the host that rec describes. If the WAL is damaged, missing or older than rec, and other hosts have
 // all of its groups, OpenLog sets it aside and begins an empty one. Every local replica is then lost: it
 // does not run, and waits to be replaced. Otherwise the errors are those of wal.Open. A read error counts as
 // damage only if it outlasts retrier.
@@ -174,14 +224,21 @@ func OpenLog(
 
 	options.SkipBatches = rec.Lineage().Sequence + lostWALBatches
 	l, err := reread.OpenWAL(ctx, retrier, options, open)
-	damage, isDamaged := errors.AsType[*wal.DamageError](err)
-	if !isDamaged {
+	switch damage, isDamaged := errors.AsType[*wal.DamageError](err); {
+	case isDamaged:
+		log.Error("WAL is damaged; all replicas of this host will be replaced",
+			"file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
+	case err == nil && l.StartSequence() < rec.Lineage().Sequence:
+		log.Error("WAL has lost writes; all replicas of this host will be replaced",
+			"last_batch", l.StartSequence(), "batch_at_last_start", rec.Lineage().Sequence)
+		if err := l.Close(); err != nil {
+			return nil, err
+		}
+	default:
 		return l, err
 	}
-	log.Error("WAL is damaged; all replicas of this host will be replaced",
-		"file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
-	if err := setAside(dataDir, filepath.Join(dataDir, walName), rec); err != nil {
-		return nil, errors.Join(damage, err)
+	if moveErr := setAside(dataDir, filepath.Join(dataDir, walName), rec); moveErr != nil {
+		return nil, errors.Join(err, moveErr)
 	}
 	return open(options)
 }

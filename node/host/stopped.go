@@ -146,7 +146,7 @@ func (r *replica) isAbandoned(v *meta.View) bool {
 
 // confirmOtherCopy returns nil if another host leads g and has every acknowledged row.
 func (h *Host) confirmOtherCopy(ctx context.Context, g meta.Group) error {
-	leader, theirs, err := h.leaderTerms(ctx, g, methodIntact)
+	leader, theirs, err := h.leaderTerms(ctx, g, h.Self(), methodIntact)
 	if err != nil {
 		return err
 	}

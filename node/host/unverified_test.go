@@ -30,6 +30,7 @@ func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 				requests := map[string]any{
 					peer.CallLookup: lookupRequest{EndPoint: endPoint, Cluster: id.Cluster(i + 2)},
 					callJoin:        joinRequest{endPoint, level.Newest},
+					callSucceed:     successionRequest{Successor: id.UUID{8}, EndPoint: endPoint, Waited: time.Hour},
 				}
 				for method, handler := range a.handlers {
 					if !handler.public || method == callVouchedJoin {

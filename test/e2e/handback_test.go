@@ -154,7 +154,7 @@ func TestHandBackSurvivesCrashes(t *testing.T) {
 	skipPeerWait(t, b)
 
 	a.Start()
-	b.Start().AwaitLog("the database is in the trash")
+	b.Start().AwaitLog("is in the trash")
 	b.StopWith(syscall.SIGKILL)
 	query(t, dial(t, a), "UNDROP DATABASE d")
 
@@ -217,4 +217,48 @@ func TestRollupsAndAlarmsSeeHandedBackRows(t *testing.T) {
 	b.Start()
 	awaitValues(t, a, "SELECT SUM(total) FROM history.tanks", "101")
 	awaitValues(t, a, "SELECT LAST(reading) FROM alarm_log.history", "v=100")
+}
+
+// unpromisedWrite cuts the power of the master, and leaves a write of text in its log that has reached no other voter.
+// The other host keeps running, and is the master when this returns.
+func unpromisedWrite(t *testing.T, pair *programs.Cluster, text string) (old, other *process) {
+	t.Helper()
+	pair.AwaitHealthy()
+	master := pair.Master("d")
+	old, other = pair.Hosts[master], pair.Hosts[1-master]
+	cutPower(t, old)
+	query(t, dial(t, other), "INSERT INTO d.t VALUES (1600000000000, 'takeover')")
+
+	// The entry is a copy of the last one with another text, so that no message about it was ever sent.
+	dir := filepath.Join(old.Dir, "data")
+	log, err := consensus.OpenLog(dir, wal.OptionsFor(dir))
+	vtest.Must(t, err)
+	var ops []wal.Op
+	for _, g := range log.Groups() {
+		last, err := log.Entries(g.Group, g.Last.Index, g.Last.Index+1, 1)
+		vtest.Must(t, err)
+		if e := last[0]; bytes.Contains(e.Data, []byte(lastWrite)) {
+			e.Index, e.Data = e.Index+1, bytes.ReplaceAll(e.Data, []byte(lastWrite), []byte(text))
+			ops = append(ops, wal.Op{Group: g.Group, Entries: []wal.Entry{e}})
+		}
+	}
+	if len(ops) != 1 {
+		t.Fatalf("%d logs end with the last write", len(ops))
+	}
+	vtest.Must(t, errors.Join(log.Append(ops), log.Flush(), log.Sync(), log.Close()))
+	return old, other
+}
+
+// A client that has found its write missing on the new master must not get it later.
+func TestUnpromisedWriteIsNotHandedBack(t *testing.T) {
+	t.Parallel()
+	pair := programs.NewCluster(t, 2).Start()
+	query(t, pair.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	query(t, pair.Client, "CREATE TABLE d.t (ts TIMESTAMP, s VARCHAR(20))")
+	query(t, pair.Client, "INSERT INTO d.t VALUES (1700000000001, '"+lastWrite+"')")
+	old, other := unpromisedWrite(t, pair, strings.ToUpper(lastWrite))
+
+	old.Start().AwaitLog("it was never acknowledged")
+	awaitHandedBack(t, old)
+	awaitValues(t, other, "SELECT s FROM d.t", "takeover "+lastWrite)
 }

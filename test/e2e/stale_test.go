@@ -106,7 +106,7 @@ func TestStaleHostDirectory(t *testing.T) {
 // could be put back, so the advice must name the power cut. The test then follows that advice.
 func TestPowerCutIsNamed(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := startPairWithTable(t)
+	_, a, b, c := startPairWithTable(t, "replaceStaleAfter 0")
 	var forget func() func()
 	whileFrozen(t, b, func() { forget = saveDataDir(t, b) })
 	awaitInSync(t, c)
@@ -351,4 +351,30 @@ func healthyArbitratorStatus(t *testing.T, arb *process) (arbitrator.Status, err
 		}
 	}
 	return st, err
+}
+
+// A reverted host heals beside a writer, and its people get one message that asks for nothing.
+func TestRevertedHostHealsUnderLoad(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPairWithTable(t, "replaceStaleAfter 6s")
+	var revert func() func()
+	whileFrozen(t, b, func() { revert = saveDataDir(t, b) })
+	awaitInSync(t, c)
+	insertRows(t, c, 0, 10)
+	b.StopWith(syscall.SIGTERM)
+	revert()
+
+	onA, rows := dial(t, a), 10
+	b.Start()
+	awaitAlarmText(t, a, "STALE_DIRECTORY", "nothing: no row is lost")
+	await(t, "the host begins its succession", func() bool {
+		insertRows(t, onA, rows, rows+1)
+		rows++
+		return b.CountLog("nothing is left to do") > 0
+	})
+	b.StopWith(syscall.SIGKILL)
+	b.Start()
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(rows))
+	await(t, "the alarm clears", func() bool { return !strings.Contains(programs.ActiveAlarms(t, onA), "STALE_DIRECTORY") })
 }

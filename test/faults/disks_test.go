@@ -1,8 +1,10 @@
 package faults
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -245,5 +247,50 @@ func TestTrashPurgedOnLowSpace(t *testing.T) {
 	cl.await("the log gives the reason", func() bool { return cl.Logged(other, "low disk space") })
 	cl.write(master, other)
 	cl.must(cl.UnfillDisk(other))
+	cl.checkIntact()
+}
+
+// TestRowFilesHang hangs the storage of the master's row files, while its WAL still syncs.
+func TestRowFilesHang(t *testing.T) {
+	cl := newCluster(t, rig.Options{})
+	shell := func(script string, args ...string) {
+		if out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	rowDir := func(name string) string { return filepath.Join(cl.DataDir(name), "vnode") }
+	for _, name := range []string{rig.A, rig.B} {
+		_, err := cl.Terminate(name)
+		cl.must(err)
+		shell(`truncate -s 4G "$2"; mkfs.ext4 -q -d "$1" "$2"; mount -o loop "$2" "$1"`, rowDir(name), filepath.Join(t.TempDir(), "rows"))
+		t.Cleanup(func() { shell(`fsfreeze -u "$1" || true; umount -l "$1"`, rowDir(name)) })
+		cl.must(cl.Start(name))
+		cl.awaitHealthy()
+	}
+
+	master, other := cl.roles()
+	cl.query(cl.both(), "CREATE DATABASE wide REPLICA 2 VGROUPS 1")
+	cl.query(cl.both(), "CREATE TABLE wide.t (ts TIMESTAMP, v VARCHAR(16000))")
+	shell(`fsfreeze -f "$1"`, rowDir(master))
+
+	// Apply stalls once the rows in memory must be flushed.
+	rows := 0
+	cl.awaitWithin(3*time.Minute, "the other host takes over", func() bool {
+		var values strings.Builder
+		for range 60 {
+			rows++
+			fmt.Fprintf(&values, "(%d, '%s')", 1_700_000_000_000+rows, strings.Repeat(rand.Text(), 600))
+		}
+		cl.rawResponse(other, "INSERT INTO wide.t VALUES "+values.String())
+		leader, ok := cl.leader(other)
+		return ok && leader == other
+	})
+	cl.write(other)
+	cl.await("the alarm names the disk", func() bool {
+		return slices.Contains(cl.column(cl.clientFor(other), "SHOW ALARMS", "code"), "DISK_HUNG")
+	})
+
+	shell(`fsfreeze -u "$1"`, rowDir(master))
+	cl.query(cl.both(), "DROP DATABASE wide")
 	cl.checkIntact()
 }

@@ -85,9 +85,13 @@ func (s *site) remedyFor(a client.Alarm, status *client.Status, name, other stri
 	servesAll := !slices.ContainsFunc(status.Databases, func(db client.Database) bool { return db.Led < db.Vgroups })
 	switch {
 	case a.Code == "STALE_DIRECTORY" && strings.Contains(a.Action, "tnode join --replace"):
-		return remedy{"a host is refused as stale", alarmPatience, func() { s.replaceHost(other, false) }}, true
+		reason := "a host is refused as stale"
+		if strings.Contains(a.Action, "within the last week") {
+			reason = "a host is stale for the second time in a week"
+		}
+		return remedy{reason, alarmPatience, func() { s.replaceHost(other, false) }}, true
 
-	case a.Code == "FAULTY" && strings.Contains(a.Action, "mount a new disk"):
+	case a.Code == "FAULTY" && strings.Contains(a.Action, "one day after its last copy"): // the test cannot wait that long
 		faulty := other
 		if strings.HasSuffix(a.Object, fmt.Sprint("dnode ", status.Dnode)) {
 			faulty = name

@@ -47,6 +47,7 @@ func newSite(t *testing.T) *site {
 	s := bootSite(t, "blackouts")
 	s.client = s.install()
 	must(t, s.client, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
+	must(t, s.client, "ALTER CLUSTER SET replaceStaleAfter '5s'")
 	return s
 }
 

@@ -40,6 +40,7 @@ type host struct {
 	unread      []core.Event // frames of data hosts that wait for readsAt; see resumeSlowly
 	readsAt     time.Duration
 	installTime time.Duration // added to each installation of a snapshot
+	appliesFrom time.Duration // no state machine finishes an entry before this time
 
 	tickPending bool          // it missed ticks while frozen; one is delivered on resume (pitfall 6)
 	pausedAt    time.Duration // when it last froze

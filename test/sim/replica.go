@@ -111,6 +111,7 @@ func (r *replica) work() {
 	if _, install := r.queue[0].(core.Install); install {
 		took += h.installTime
 	}
+	took = max(took, h.appliesFrom-h.cluster.now)
 	h.later(took, func() {
 		if h.paused {
 			r.work()

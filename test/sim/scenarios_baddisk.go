@@ -8,7 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file checks the rules for a slow disk (R51) and for one that is too full for rows (R52).
+// This file checks the rules for a slow disk (R51), for one that keeps entries from being applied (R43), and for one
+// that is too full for rows (R52).
 
 const (
 	slowSync       = 150 * ms
@@ -20,6 +21,9 @@ func badDiskScenarios() []scenario {
 	return []scenario{
 		{"slow-disk", slowDisk},
 		{"slow-disk-false-alarm", slowDiskFalseAlarm},
+		{"slow-disk-own-work", slowDiskWithOwnWork},
+		{"stuck-leader", stuckLeader},
+		{"long-entry", longEntry},
 		{"full-host-withdraws", fullHostWithdraws},
 	}
 }
@@ -100,6 +104,65 @@ func slowDiskFalseAlarm(cl *cluster) {
 	}
 	cl.heal()
 	cl.wantMode("R51", core.ModeSync, nil, 10*sec)
+	cl.wantLeaderChanges(0)
+}
+
+// slowDiskWithOwnWork checks that a host with background work blames its disk only if that stays slow without the work.
+func slowDiskWithOwnWork(cl *cluster) {
+	busy, isSlow := cl.setUpBadDisk(2), cl.chance(0.5)
+	writeBack := cl.between(0, 20*sec) // the disk still has this much to do when the work pauses
+	var workedAt time.Duration
+	for end := cl.now + 55*sec; cl.now < end && !busy.machine.DiskSlow(); cl.run(100 * ms) {
+		if !busy.machine.WantsLull() {
+			workedAt = cl.now
+		}
+		busy.post(core.OwnWork{})
+		busy.store.slow = 0
+		if isSlow || cl.now <= workedAt+writeBack {
+			busy.store.slow = slowSync
+		}
+	}
+	if busy.machine.DiskSlow() != isSlow {
+		cl.fail("R51", "the disk of %s: slow %t, but it counts as slow: %t", busy.name, isSlow, !isSlow)
+	}
+	cl.heal()
+}
+
+// stuckLeader checks that a leader that applies nothing hands over, and that its successor stays if it gets stuck too.
+func stuckLeader(cl *cluster) {
+	cl.setUpBadDisk(2)
+	first := cl.leader()
+	end := cl.now + 25*sec
+	first.appliesFrom = end
+	cl.run(7 * sec)
+	cl.wantMode("R43", core.ModeSync, first, sec)
+	if first.machine.ApplyStuck() == 0 {
+		cl.fail("R43", "%s does not report that it is stuck", first.name)
+	}
+
+	cl.wantLeaderChanges(1)
+	cl.markFault()
+	if cl.chance(0.5) {
+		cl.leader().appliesFrom = end
+	}
+	cl.run(end - cl.now + sec)
+	cl.wantLeaderChanges(0)
+}
+
+// longEntry checks that nothing changes while both hosts need long for an entry, even if the leader needs three times as long.
+func longEntry(cl *cluster) {
+	cl.setUpBadDisk(2)
+	cl.load.interval = 500 * ms
+	took := cl.between(3*sec, 8*sec)
+	for _, h := range cl.hosts {
+		h.appliesFrom = cl.now + took
+	}
+	leader := cl.leader()
+	cl.writeTo(leader, cl.groups[0], 1)
+	leader.appliesFrom = cl.now + cl.between(took, 3*took)
+	if cl.until(leader.appliesFrom-cl.now+sec, func() bool { return leader.machine.ApplyStuck() > 0 }) {
+		cl.fail("R43", "%s reports a long entry as a hung disk", leader.name)
+	}
 	cl.wantLeaderChanges(0)
 }
 

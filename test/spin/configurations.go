@@ -20,6 +20,8 @@ const (
 	liesDuringChanges = "NEW_REPLICA TERMS=2 " + arbitratorLies
 )
 
+const staleDirectory = "NEW_REPLICA A_STALE A_LEADS TERMS=2 LOG=4 DATA_CHECKS_ONLY"
+
 var configurations = []configuration{
 	// The present rules hold.
 	{"pair", "", ""},
@@ -28,6 +30,7 @@ var configurations = []configuration{
 	{"new-arbitrator", "NEW_ARBITRATOR W_STOPS TERMS=2 LOG=4", ""},
 	{"spare-arbitrator", "NEW_ARBITRATOR TERMS=2", ""},
 	{"new-replica", "NEW_REPLICA A_STOPS TERMS=2 LOG=4", ""},
+	{"successor", staleDirectory, ""},
 	{"moved-replica", "NEW_REPLICA A_LEADS TERMS=2", ""},
 	{"host-forgets", hostForgets, ""},
 	{"arbitrator-forgets", arbitratorForgets, ""},
@@ -50,6 +53,7 @@ var configurations = []configuration{
 	{"no-R60", "NO_R60 " + arbitratorLies, "I2"},
 	{"no-R60-joint", "NO_R60_JOINT " + liesDuringChanges, "I3"},
 	{"no-R60-pause", "NO_R60_PAUSE " + arbitratorLies, "I2"},
+	{"no-R62", "NO_R62 " + staleDirectory, "R62"},
 
 	// Each of these two exceptions to the wait of R58 would lose an acknowledged write.
 	{"no-R58-if-ahead", "SKIP_WAIT_IF_AHEAD CUT_IN_SYNC TERMS=2 " + hostForgets, "I3"},

@@ -1,7 +1,7 @@
 // The faults that the options select. Restarts and lost messages need no option, and are in quorum.pml.
 
 // flushedA and flushedW are the states to which a disk will return. emptyA and emptyW never change.
-#if defined(A_FORGETS) || defined(A_STOPS) || defined(NO_R31)
+#if defined(A_FORGETS) || defined(A_STOPS) || defined(A_STALE) || defined(NO_R31)
 Replica flushedA, emptyA;
 #endif
 #if defined(W_FORGETS) || defined(W_STOPS) || defined(NO_R29)
@@ -102,6 +102,32 @@ inline cutPower() {
 	skip // Spin lets no loop end a d_step
 }
 
+// ---- A stale directory (R62) ----
+
+// A majority confirms B as the leader, after it has committed an entry of its term.
+#ifdef NO_R62
+#define MAY_SUCCEED true
+#else
+#define MAY_SUCCEED (IS_NEWEST_LEADER(B) && TERM(replicas[B].log[replicas[B].commit]) == replicas[B].term)
+#endif
+
+// goStale stops A. Whatever it has forgotten is never read again, so its log can stay for the other checks.
+inline goStale() {
+	disk = FORGOTTEN;
+	self = A;
+	restart(true);
+	printf("A is stale\n")
+}
+
+inline succeed() {
+	printf("A gets a successor\n");
+	for (entry : 1 .. LOG) { CHECK("R62 (B has every acknowledged write)", acked[entry] == 0 || ON_DISK(B, entry, acked[entry])) }
+	replaced = true;
+	wipeA();
+	replicas[B].arbitrator = ENGAGED;
+	replicas[B].match[A] = 0
+}
+
 // ---- An arbitrator that lies (R60) ----
 
 #if defined(CHANGES)
@@ -164,6 +190,10 @@ inline faultStep() {
 			replicas[B].match[A] = 0;
 			printf("A is damaged\n")
 		}
+#endif
+#ifdef A_STALE
+	:: disk != FORGOTTEN -> d_step { goStale() }
+	:: disk == FORGOTTEN && !replaced && MAY_SUCCEED -> d_step { succeed() }
 #endif
 #ifdef W_STOPS
 	:: !replaced -> d_step { replaced = true; copyRecord(RECORD(W), emptyW); printf("W loses its directory\n") }

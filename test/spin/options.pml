@@ -25,6 +25,8 @@
 // W_STOPS         With NEW_ARBITRATOR: W has lost its directory before W2 is enrolled.
 // NEW_REPLICA     A is replaced by A2, which has an empty log (R23). A may still respond.
 // A_STOPS         With NEW_REPLICA: A is damaged while B leads, and only then is A2 created.
+// A_STALE         With NEW_REPLICA: A turns out to be stale at any moment, and never runs again. A2 is created, and the
+//                 files of A are given up, once B is confirmed as the leader (R62).
 // A_LEADS         A is the first leader instead of B.
 // A_FORGETS       The site loses power once, and the disk of A returns to an earlier state (R58).
 //                 The power fails only while every acknowledged write will survive on some host.

@@ -39,7 +39,9 @@ inline start() {
 // hostStep lets one data replica take one action.
 inline hostStep() {
 	pickReplica();
-#ifdef W_LIES
+#if defined(A_STALE)
+	self = (RUNS(self) -> self : B);
+#elif defined(W_LIES)
 	self = (RUNS(self) -> self : OTHER(self));
 #endif
 	if

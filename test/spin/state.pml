@@ -146,9 +146,11 @@ byte disk;
 // With W_LIES, this host does not respond to the other one.
 byte away = NONE;
 
-// With A_STOPS or W_STOPS, the old member runs until the new one exists.
+// With A_STOPS or W_STOPS, the old member runs until the new one exists. With A_STALE, neither runs in between.
 bool replaced;
-#if defined(A_STOPS)
+#if defined(A_STALE)
+#define RUNS(member) (((member) != A || disk != FORGOTTEN) && ((member) != A2 || replaced))
+#elif defined(A_STOPS)
 #define RUNS(member) ((member) != (replaced -> A : A2))
 #elif defined(W_STOPS)
 #define RUNS(member) ((member) != (replaced -> W : W2))

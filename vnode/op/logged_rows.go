@@ -104,3 +104,26 @@ func Describe(kind Kind, body []byte) string {
 	}
 	return strings.TrimSpace(strings.TrimPrefix(fmt.Sprintf("%T", cmd), "op.") + " " + table)
 }
+
+// LastTime returns the HLC timestamp of the last statement of a log entry, or zero if data is no entry.
+func LastTime(data []byte) hlc.Timestamp {
+	d := unpack.Checked(data)
+	header := DecodeEntryHeader(&d)
+	if d.Err() != nil {
+		return 0
+	}
+	return header.First + hlc.Timestamp(header.Count-1)
+}
+
+// Backdate returns a log entry with the timestamps that directly follow previous, the last one before it in its log.
+// Its rows then win over all earlier writes, and lose to those of every later leader, whatever that leader's clock shows.
+// It returns data itself if that is no entry, or already has such timestamps.
+func Backdate(data []byte, previous hlc.Timestamp) []byte {
+	d := unpack.Checked(data)
+	header := DecodeEntryHeader(&d)
+	if d.Err() != nil || previous == 0 || header.First <= previous+1 {
+		return data
+	}
+	header.First = previous + 1
+	return append(AppendEntryHeader(nil, header), d.Rest()...)
+}

@@ -48,7 +48,7 @@ func TestCoverFiles(t *testing.T) {
 		}
 		s.must(w.finishFile())
 		s.must(s.replace(nil, w, nil))
-		did, err := s.coverFiles(fileio.NewThrottle(t.Context(), always))
+		did, err := s.coverFiles(fileio.NewThrottle(t.Context(), nil, always))
 		s.must(err)
 		return did
 	}

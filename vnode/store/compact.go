@@ -62,7 +62,7 @@ func (s *Store) Compact(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		t := fileio.NewThrottle(ctx, d.lowSpace.Load)
+		t := fileio.NewThrottle(ctx, d.Lull, d.lowSpace.Load)
 		repaired, repairErr := s.repairOne(t)
 		compacted, err := s.compactOnce(t)
 		if !compacted && err == nil {

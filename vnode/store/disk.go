@@ -6,6 +6,8 @@ import (
 	"math"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // This file keeps the stores of a host from filling its disk or its memory. A flush or compaction
@@ -28,6 +30,8 @@ type Disk struct {
 	// LogBytes, if not zero, limits the log that a store retains: above it, the store flushes
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
+	// Lull, if not nil, interrupts the work that is not urgent. It must be set before the first store is opened.
+	Lull *loop.Lull
 
 	size          atomic.Uint64 // capacity in bytes, as of the last call of free
 	lowSpace      atomic.Bool   // set by SetLowSpace

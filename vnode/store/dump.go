@@ -219,7 +219,7 @@ func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []b
 		}
 		d.packedHeads.tailsOnly = true
 	}
-	for t := fileio.NewThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
+	for t := fileio.NewThrottle(ctx, s.cfg.Disk.Lull, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
 		if err := d.packedHeads.packUntil(n+1, t); err != nil {
 			d.packedHeads = nil
 			return err

@@ -90,14 +90,15 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 	}
 	d := s.cfg.Disk
 	began := d.appliedWeight.Load()
-	return s.flush(fileio.NewThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushWeight()/2 }))
+	isUrgent := func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushWeight()/2 }
+	return s.flush(fileio.NewThrottle(ctx, d.Lull, isUrgent))
 }
 
 func always() bool { return true }
 
 // Flush makes all changes up to the last Commit durable, without throttling.
 func (s *Store) Flush(ctx context.Context) error {
-	t := fileio.NewThrottle(ctx, always)
+	t := fileio.NewThrottle(ctx, s.cfg.Disk.Lull, always)
 	if err := s.flush(t); err != nil { // may only finish an earlier, failed flush
 		return err
 	}
@@ -117,7 +118,7 @@ func (s *Store) ApplyBackpressure() {
 	full := s.HeadFull()
 	s.Unlock()
 	if full {
-		_ = s.flush(fileio.NewThrottle(context.Background(), always)) // Durable reports the error
+		_ = s.flush(fileio.NewThrottle(context.Background(), s.cfg.Disk.Lull, always)) // Durable reports the error
 	} else if behind {
 		s.flushToken <- struct{}{}
 		<-s.flushToken

@@ -132,7 +132,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) err
 		return err
 	}
 
-	t := fileio.NewThrottle(ctx, l.disk.lowSpace.Load)
+	t := fileio.NewThrottle(ctx, l.disk.Lull, l.disk.lowSpace.Load)
 	for _, f := range l.w.done {
 		if err := f.findDamage(nil, t); err != nil {
 			return err

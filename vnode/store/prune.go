@@ -31,7 +31,7 @@ func (s *Store) Prune(ctx context.Context, deleted DeletedFunc) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		err := s.pruneFile(f, deleted, fileio.NewThrottle(ctx, always))
+		err := s.pruneFile(f, deleted, fileio.NewThrottle(ctx, s.cfg.Disk.Lull, always))
 		err = errors.Join(err, s.removeObsolete(ctx)) // the next file may need the disk space
 		<-s.cfg.Disk.compactionToken
 		if err != nil && !IsShortage(err) {

@@ -277,7 +277,7 @@ func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 	if damage.file.examined.Load() {
 		return nil
 	}
-	return s.examine(damage.file, fileio.NewThrottle(ctx, always))
+	return s.examine(damage.file, fileio.NewThrottle(ctx, s.cfg.Disk.Lull, always))
 }
 
 // examine finds all lost regions of f. Damage is rarely limited to one region.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
@@ -48,6 +49,14 @@ func Open(c Config) (*Service, error) {
 	return s, nil
 }
 
+// Discard removes the entries of a stopped host.
+func Discard(dataDir string) error {
+	if err := os.Remove(filepath.Join(dataDir, fileName)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
 func (s *Service) path() string { return filepath.Join(s.DataDir, fileName) }
 
 // SaveUncommitted adds the entries of log that are not known to be committed. Call it after a boot, before the groups run.
@@ -68,17 +77,40 @@ func (s *Service) addUncommitted(log core.LogReader, g wal.GroupState) error {
 		return nil
 	}
 
-	for after := max(g.Hard.Commit, g.Checkpoint, g.Start.Index); after < g.Last.Index; {
+	after := max(g.Hard.Commit, g.Checkpoint, g.Start.Index)
+	if after >= g.Last.Index {
+		return nil
+	}
+	previous, err := lastTime(log, g, after)
+	if err != nil {
+		return err
+	}
+
+	for after < g.Last.Index {
 		read, err := core.ReadEntries(log, g.Group, after, g.Last.Index, math.MaxUint64)
 		if err != nil {
 			return err
 		}
 		for _, found := range read {
-			s.add(&entry{group: g.Group, index: found.Index, term: found.Term, database: group.Database, data: found.Data})
-			after = found.Index
+			e := &entry{group: g.Group, index: found.Index, term: found.Term, database: group.Database, followsState: previous == 0}
+			e.data = op.Backdate(found.Data, previous)
+			s.add(e)
+			after, previous = found.Index, max(previous, op.LastTime(found.Data))
 		}
 	}
 	return nil
+}
+
+// lastTime returns the last HLC timestamp in the log of g up to index, or zero if the log no longer has one.
+func lastTime(log core.LogReader, g wal.GroupState, index id.Index) (last hlc.Timestamp, _ error) {
+	for ; last == 0 && index > g.Start.Index && g.Group != id.Mnode; index-- {
+		read, err := core.ReadEntries(log, g.Group, index-1, index, math.MaxUint64)
+		if err != nil {
+			return 0, err
+		}
+		last = op.LastTime(read[0].Data)
+	}
+	return last, nil
 }
 
 // add adds e, unless it has no statement or an earlier start has saved it.
@@ -105,8 +137,8 @@ func (s *Service) save() {
 	var err error
 	if len(s.entries) > 0 {
 		err = checkfile.Write(s.path(), fileMagic, encodeEntries(s.entries))
-	} else if err = os.Remove(s.path()); errors.Is(err, fs.ErrNotExist) { // if a power cut undoes it, the hand-back is repeated
-		err = nil
+	} else {
+		err = Discard(s.DataDir) // if a power cut undoes it, the hand-back is repeated
 	}
 
 	if err != nil && !s.failing {

@@ -2,14 +2,14 @@
 // docs/internals/quorum.md).
 //
 // A replica stores the commit index of an entry with its next write, so the last entries of a log look uncommitted although
-// they may have been acknowledged. If the other host's disk has lost them in a power cut, Raft overwrites the only copy. The host
-// cannot tell them from entries that were never acknowledged. Storing their rows again is right in both cases, because
-// a client whose master lost power was told success, or nothing.
+// they may have been acknowledged. If the other host's disk has lost them in a power cut, Raft overwrites the only copy. A host
+// that has run ever since has lost nothing, so an entry that it lacks was never acknowledged, and is discarded. Otherwise
+// nobody can tell, and the rows are stored again: a client whose master lost power was told success, or nothing.
 //
 // So the host saves those entries in a file before Raft starts. That protects them however the log loses them: to an append, to a
 // snapshot, or with the whole replica. Each saved entry then takes one of two paths:
 //
-//	        the group commits it
+//	        the group commits it, or no other voter can have forgotten it
 //	saved ──────────────────────────────────────────────────────────────────────▶ removed
 //	  │                                                                              ▲
 //	  │     the group commits others in its place,                the leaders have   │
@@ -31,7 +31,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/consensus/terms"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -47,6 +49,7 @@ type Host interface {
 	View() *meta.View
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
+	Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error)
 }
 
 // Groups is the interface to the host's Raft groups. *consensus.Host implements it.
@@ -75,6 +78,8 @@ type Service struct {
 	// sources has a key for each group with entries. Its value is the last replica of that group that the host has opened, or nil.
 	// The replica's catalog names the tables of the entries, even after the host has removed the replica.
 	sources sync.Map
+	// openedAt maps each of those groups to the last HLC timestamp in its state when this process first opened it.
+	openedAt sync.Map
 }
 
 // An entry is a saved log entry.
@@ -90,9 +95,10 @@ type entry struct {
 	omitted   []string        // and the descriptions of its other statements
 
 	// Not saved:
-	failures int
-	inTrash  bool // the last failure was errInTrash
-	retryAt  time.Time
+	followsState bool // the log had no earlier entry, so the replica's state has the time for op.Backdate
+	failures     int
+	inTrash      bool // the last failure was errInTrash
+	retryAt      time.Time
 }
 
 const (
@@ -110,6 +116,7 @@ var backoff = rate.Backoff{Min: pollInterval, Max: 30 * time.Second}
 func (s *Service) Opened(g id.Group, v *vnode.Vnode) {
 	if _, needed := s.sources.Load(g); needed {
 		s.sources.Store(g, v)
+		s.openedAt.LoadOrStore(g, v.AppliedHLCTime())
 	}
 }
 
@@ -133,6 +140,12 @@ func (s *Service) Run(ctx context.Context) error {
 
 // step advances each entry as far as it can.
 func (s *Service) step(ctx context.Context) {
+	for _, e := range s.entries {
+		if previous, known := s.openedAt.Load(e.group); known && e.followsState {
+			e.data, e.followsState, s.unsaved = op.Backdate(e.data, previous.(hlc.Timestamp)), false, true
+		}
+	}
+
 	// Save the extracted rows before the calls, which may take long. The next process may no longer have
 	// the replica that names their tables.
 	s.removeIf(s.settle)
@@ -219,7 +232,7 @@ func (s *Service) trySend(ctx context.Context, e *entry) bool {
 	return false
 }
 
-var errInTrash = errors.New("the database is in the trash")
+var errInTrash = errors.New("the database or the table is in the trash")
 
 // send passes the rows of e to the leaders of their tables, and removes those that they confirm.
 func (s *Service) send(ctx context.Context, e *entry, log *slog.Logger) error {
@@ -239,6 +252,12 @@ func (s *Service) send(ctx context.Context, e *entry, log *slog.Logger) error {
 		if err != nil || r.Committed {
 			return err
 		}
+		if forgotten, err := s.mayBeForgotten(ctx, view, e); err != nil {
+			return err
+		} else if !forgotten {
+			log.Info("write from before the boot discarded: it was never acknowledged")
+			return nil
+		}
 	}
 	for _, statement := range e.omitted {
 		log.Warn("statement from before the boot was overwritten, and is not repeated; run it again if it is still needed",
@@ -256,16 +275,47 @@ func (s *Service) send(ctx context.Context, e *entry, log *slog.Logger) error {
 	e.rows = nil
 	var errs []error
 	for g, rows := range byGroup {
-		rest, err := s.sendRows(ctx, g, rows, log)
+		rest, err := s.sendRows(ctx, g, e, rows, log)
 		e.rows = append(e.rows, rest...)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
-// sendRows passes rows to the leader of g. After an error, it returns those that are not confirmed.
-func (s *Service) sendRows(ctx context.Context, g id.Group, rows []op.LoggedRows, log *slog.Logger) (rest []op.LoggedRows, _ error) {
+// mayBeForgotten reports whether another data voter may have acknowledged e, and then lost it. It asks those voters and
+// not the leader, which may be this host by now.
+func (s *Service) mayBeForgotten(ctx context.Context, view *meta.View, e *entry) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+
+	group, _ := view.Group(e.group)
+	others := slices.DeleteFunc(group.DataMembers(), func(m meta.Member) bool { return m.UUID == s.Host.Self() })
+	if len(others) == 0 || slices.ContainsFunc(others, view.DirectoryLost) {
+		return true, nil
+	}
+
+	var unanswered error
+	for _, m := range others {
+		remembers, err := MethodRemembers.Ask(ctx, s.Host.Ask, m.UUID, e.group, e.term)
+		if err == nil && !remembers || errors.Is(err, peer.ErrNoMethod) {
+			return true, nil
+		}
+		if err != nil {
+			unanswered = fmt.Errorf("ask dnode %d whether it has restarted: %w", m.Dnode, err)
+		}
+	}
+	return false, unanswered
+}
+
+// sendRows passes some rows of e to the leader of g. After an error, it returns those that are not confirmed.
+func (s *Service) sendRows(ctx context.Context, g id.Group, e *entry, rows []op.LoggedRows, log *slog.Logger) ([]op.LoggedRows, error) {
+	var q request
+	if g == e.group {
+		q.Index = e.index
+	}
+
 	var written int64
+	var waiting []op.LoggedRows
 	for len(rows) > 0 {
 		n, bytes := 0, 0
 		for n < min(len(rows), maxRequestBlocks) && bytes < maxRequestBytes {
@@ -273,18 +323,29 @@ func (s *Service) sendRows(ctx context.Context, g id.Group, rows []op.LoggedRows
 			n++
 		}
 
-		r, err := s.call(ctx, g, request{Rows: op.AppendLoggedRows(nil, rows[:n])})
+		q.Rows = op.AppendLoggedRows(nil, rows[:n])
+		r, err := s.call(ctx, g, q)
 		if err != nil {
-			return rows, err
+			return append(waiting, rows...), err
 		}
 		for _, reason := range r.Refused {
 			log.Warn("rows from before the boot were overwritten, and cannot be stored again", "reason", reason)
+		}
+		for i := range n {
+			if slices.Contains(r.Waiting, i) {
+				waiting = append(waiting, rows[i])
+			}
 		}
 		written += r.Written
 		rows = rows[n:]
 	}
 
-	log.Info("overwritten write from before the boot handed back", "rows", written)
+	if written > 0 || len(waiting) == 0 {
+		log.Info("overwritten write from before the boot handed back", "rows", written)
+	}
+	if len(waiting) > 0 {
+		return waiting, errInTrash
+	}
 	return nil, nil
 }
 

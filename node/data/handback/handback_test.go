@@ -28,6 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -46,7 +47,10 @@ var (
 )
 
 // history implements Groups for a replica that has applied the entries that it describes. If it is nil, no replica runs.
-type history struct{ terms.History }
+type history struct {
+	terms.History
+	firstTerm id.Term
+}
 
 func (h *history) Read(context.Context, id.Group) error { return nil }
 
@@ -55,7 +59,7 @@ func (h *history) Status(id.Group) (consensus.Status, bool) {
 		return consensus.Status{}, false
 	}
 	last := h.History[len(h.History)-1].Last
-	return consensus.Status{Commit: last, Applied: last, Terms: h.History}, true
+	return consensus.Status{Commit: last, Applied: last, Terms: h.History, FirstTerm: h.firstTerm}, true
 }
 
 // A pair is a standby that has booted, and a master that lacks the standby's last entry. It implements Host for both.
@@ -70,10 +74,11 @@ type pair struct {
 	own     history
 	service *Service
 
-	masters map[id.Group]*vnode.Vnode
-	theirs  history
-	refusal error // if not nil, the result of each call
-	calls   int
+	masters  map[id.Group]*vnode.Vnode
+	theirs   history
+	refusal  error // if not nil, the result of each call
+	calls    int
+	voterErr error // if not nil, the result of each question to the other voter
 }
 
 func (p *pair) Started() <-chan struct{} { return nil }
@@ -92,11 +97,20 @@ func (p *pair) Forward(ctx context.Context, g id.Group, _ string, body []byte) (
 	return serve(ctx, p.Self(), g, body)
 }
 
+func (p *pair) Ask(ctx context.Context, _ id.UUID, g id.Group, _ string, body []byte) ([]byte, error) {
+	if p.voterErr != nil {
+		return nil, p.voterErr
+	}
+	_, serve := MethodRemembers.Serve((&Service{Config: Config{Groups: &p.theirs}}).ServeRemembers)
+	return serve(ctx, p.Self(), g, body)
+}
+
 // newPair returns a pair with the table p. The standby's last entry, in the log of g, has the statement last.
 func newPair(t *testing.T, g id.Group, last op.Op) *pair {
-	p := &pair{t: t, dir: t.TempDir(), wal: waltest.NewMemoryLog(), own: history{undecided}, theirs: history{overwritten}}
-	members := []meta.Member{{UUID: p.Self()}, {UUID: id.UUID{2}}}
+	p := &pair{t: t, dir: t.TempDir(), wal: waltest.NewMemoryLog(), own: history{History: undecided}, theirs: history{History: overwritten}}
+	members := []meta.Member{{Dnode: 1, UUID: p.Self()}, {Dnode: 2, UUID: id.UUID{2}}}
 	p.view = &meta.View{
+		Dnodes:    []meta.Dnode{{ID: 1, UUID: p.Self()}, {ID: 2, UUID: id.UUID{2}}},
 		NextGroup: 9,
 		Groups:    []meta.Group{{ID: id.Mnode, Members: members}, {ID: vtest.Group, Database: "d", Members: members}},
 		Databases: []meta.Database{{Name: "d", Groups: []id.Group{vtest.Group}}},
@@ -175,6 +189,40 @@ func TestOnlyLostEntryIsHandedBack(t *testing.T) {
 			expect.Equal(t, p.calls, c.calls)
 		})
 	}
+}
+
+func TestOnlyForgettableEntryIsHandedBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		firstTerm id.Term
+		err       error
+		want      string
+		waits     bool
+	}{
+		"the voter has run ever since":  {lastTerm, nil, withoutRow, false},
+		"it has restarted":              {lastTerm + 1, nil, withRow, false},
+		"it does not respond":           {lastTerm, context.DeadlineExceeded, withoutRow, true},
+		"it is of the previous release": {lastTerm, peer.ErrNoMethod, withRow, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPair(t, vtest.Group, vtest.Pump(1, 1, 1))
+			p.own.History, p.theirs.firstTerm, p.voterErr = overwritten, c.firstTerm, c.err
+			p.step()
+			p.check(vtest.Group, c.want, c.waits)
+		})
+	}
+}
+
+func TestRowsWaitForTableInTrash(t *testing.T) {
+	p := newPair(t, vtest.Group, vtest.Pump(1, 1, 1))
+	grace := catalog.Grace{Dropped: 1, Until: 2}
+	vtest.Write(t, p.masters[vtest.Group], op.Trash{Name: "p", Grace: grace})
+	p.own.History = overwritten
+	p.step()
+	expect.Equal(t, p.countLog("is in the trash"), 1)
+
+	vtest.Write(t, p.masters[vtest.Group], op.Undrop{Name: "p", Dropped: grace.Dropped})
+	p.step()
+	p.check(vtest.Group, withRow, false)
 }
 
 // The master refuses the call for a while. Meanwhile, the standby restarts and boots.

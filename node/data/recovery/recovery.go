@@ -28,6 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -141,7 +142,7 @@ func (h *StoppedHost) openRecord() (err error) {
 	if h.record.Identity().Cluster == 0 {
 		return errors.New("this host has never been in a cluster: there is nothing to recover")
 	}
-	return nil
+	return host.Succeed(dir, h.record) // the tools need not know its intermediate states
 }
 
 // openLog opens the WAL, and records this start. Call openRecord first.

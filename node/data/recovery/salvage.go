@@ -88,9 +88,10 @@ func (h *StoppedHost) selectSources(sources []source, databases []string, r *Sal
 		}
 
 		// Dropped rows must not return. After a recovery, however, the operator may have dropped a database that only looked empty.
+		// A stale directory may have been restored for just such a database.
 		db, exists := databaseOf(h.view.Databases, s.Group)
 		wasRemoved := !exists && s.Group < h.view.NextGroup
-		if wasRemoved && !s.AwaitsSalvage(h.record) {
+		if wasRemoved && !s.AwaitsSalvage(h.record) && !s.IsOfPredecessor(h.record) {
 			r.Omitted = append(r.Omitted, s.Dir)
 			continue
 		}

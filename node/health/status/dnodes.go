@@ -26,6 +26,7 @@ type hostStatus struct {
 	online      bool          // it is online, so its report is current
 	unready     plan.Unready  // the one reason that assess chose to show; zero if it is ready
 	stale       bool          // its directory is rejected as stale
+	succession  Succession    // of that directory
 	clockOffset time.Duration // its clock minus this host's
 	age         time.Duration // of report
 }
@@ -114,6 +115,9 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		}
 		host.online, host.unready = e.assess(in.Interval)
 		host.stale = e.stale
+		if in.Succession != nil {
+			host.succession = in.Succession(d.ID)
+		}
 		if host.ready() && in.ClockSkew != nil {
 			host.clockOffset = in.ClockSkew(d.ID)
 		}
@@ -158,6 +162,7 @@ func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 		Unready:     host.unready,
 		Version:     host.report.Version,
 		Stale:       host.stale,
+		Succession:  host.succession,
 		ClockOffset: host.clockOffset,
 		Age:         host.age,
 	}

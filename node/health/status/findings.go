@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -148,7 +149,7 @@ func (o Overview) findHosts(add addFinding) {
 		switch {
 		case d.Stale:
 			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory, so it does not serve or vote: "+alarm.StaleCauses,
-				o.adviseStale(d.ID))
+				o.adviseSuccession(d))
 		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not serve clients",
 				alarm.AlignSettings+": "+d.Detail)
@@ -178,7 +179,19 @@ func (o Overview) findHosts(add addFinding) {
 	}
 }
 
-// adviseStale returns the remedy for a host with a stale directory. No machine can tell a power cut from
+// adviseSuccession returns the action for a host with a stale directory.
+func (o Overview) adviseSuccession(d DnodeRow) string {
+	switch s := d.Succession; {
+	case s.After > 0:
+		return fmt.Sprintf("nothing: no row is lost, and after %s the host sets its files aside and copies all rows again. "+
+			"Only if it is a clone, or you have restored it on purpose, stop tnode there before then", printable.Duration(s.After))
+	case s.Obstacle != "":
+		return "it does not replace itself, because " + s.Obstacle + "; " + o.adviseStale(d.ID)
+	}
+	return o.adviseStale(d.ID)
+}
+
+// adviseStale returns the remedy for a stale directory that needs a person. No machine can tell a power cut from
 // a snapshot of a running host, so the remedy covers both.
 func (o Overview) adviseStale(dnode id.Host) string {
 	if !o.othersHaveAllRows(dnode) {
@@ -413,9 +426,8 @@ func (o Overview) adviseOneCopy() string {
 // adviseFaulty returns the remedy for a stopped replica.
 func (o Overview) adviseFaulty(g GroupRow, m MemberRow) string {
 	const (
-		leave   = "leave its directory as it is, and keep the other hosts up"
-		help    = "see tnode help reference/alarms#faulty"
-		failing = "it is not copied twice in a day. Unless this alarm names another cause, its disk is failing"
+		leave = "leave its directory as it is, and keep the other hosts up"
+		help  = "see tnode help reference/alarms#faulty"
 	)
 	switch {
 	case m.FailedEntry != 0 && !g.hasLeader():
@@ -424,10 +436,9 @@ func (o Overview) adviseFaulty(g GroupRow, m MemberRow) string {
 			"see tnode help reference/rare-failures#skip-a-log-entry",
 			g.Group, m.FailedEntry)
 	case m.ReplacedRecently && o.othersHaveAllRows(m.Dnode):
-		return failing + ": stop tnode there, mount a new disk at its dataDir, and " + alarm.ReplaceHost
-	case m.ReplacedRecently:
-		return failing + ", but " + keepDirectory + "; " + help
-	case m.Irreplaceable, g.lacksLeader():
+		return leave + ": it is copied from the master by itself, one day after its last copy. " +
+			"A second damage suggests a failing disk; " + help
+	case m.Irreplaceable, m.ReplacedRecently, g.lacksLeader():
 		return leave + "; " + help
 	}
 	return leave + ": the replica restarts or is copied from the master by itself; if this alarm lasts a minute, " + help

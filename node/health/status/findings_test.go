@@ -339,7 +339,7 @@ func TestReplicaThatIsNotReplacedPromisesNoCopy(t *testing.T) {
 		o.Metadata.Members[0].Role, o.Metadata.Members[1].Role = consensus.RoleSlave, consensus.RoleMaster
 		return o
 	}
-	if got := faulty(true).actionOf(alarm.Faulty); !strings.Contains(got, "new disk") || !strings.Contains(got, "--replace") {
+	if got := faulty(true).actionOf(alarm.Faulty); !strings.Contains(got, "one day after") || strings.Contains(got, "--replace") {
 		t.Errorf("damaged twice: got %q", got)
 	}
 	if got := faulty(false).actionOf(alarm.Faulty); strings.Contains(got, "copied") || strings.Contains(got, "disk") {
@@ -349,7 +349,7 @@ func TestReplicaThatIsNotReplacedPromisesNoCopy(t *testing.T) {
 	for name, change := range lastCopies {
 		o := faulty(true)
 		change(o)
-		if got := o.actionOf(alarm.Faulty); !strings.Contains(got, "keep its data directory") || strings.Contains(got, "--replace") {
+		if got := o.actionOf(alarm.Faulty); !strings.Contains(got, "leave its directory as it is") || strings.Contains(got, "copied") {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}

@@ -53,6 +53,12 @@ type Overview struct {
 	newGroups []id.Group    // too young for the reports to cover them
 }
 
+// A Succession is the answer to a stale directory that asks for its replacement. It is zero if none asks.
+type Succession struct {
+	After    time.Duration // if not zero, it is replaced after this wait
+	Obstacle string        // why it is not
+}
+
 // DnodeRow is one line of SHOW DNODES.
 type DnodeRow struct {
 	ID                id.Host
@@ -70,6 +76,7 @@ type DnodeRow struct {
 	Learner           bool            // it has the role learner, so no group needs it
 	ShutDown          bool            // it has announced its shutdown to this host
 	Stale             bool            // its directory is rejected as stale
+	Succession        Succession      `json:"-"` // of that directory
 	Abandoned         bool            // tnode recover has abandoned its directory
 	Unknown           id.UUID         // arbitrator only: another directory that answers at its address
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
@@ -180,6 +187,8 @@ type Inputs struct {
 	Abandoned     []id.UUID     // the directories that tnode recover has abandoned
 	// Stale reports whether this host rejects a directory as stale.
 	Stale func(id.UUID) bool
+	// Succession, if not nil, returns this host's answer to a stale directory of a dnode.
+	Succession func(id.Host) Succession
 	// Gone returns why a host appears to have gone after lastContact, or "".
 	Gone func(u id.UUID, lastContact time.Time) string
 	// ClockSkew, if not nil, returns the clock of another host minus this host's. See clock.Clock.Skew.

@@ -10,7 +10,7 @@ import (
 )
 
 // This file holds the part of the Record that identifies a host: its key, its place in a cluster,
-// and that cluster's secrets and feature level. The key never changes. The cluster and dnode IDs
+// and that cluster's secrets and feature level. The key changes only in a succession (successor.go). The cluster and dnode IDs
 // are set once, by BeginBootstrap or Join. Each change is durable when its method returns.
 
 // An Identity identifies a host. Key is generated when the data directory is created. The cluster

@@ -78,6 +78,7 @@ type recordData struct {
 	Recovery          *Recovery    `json:",omitempty"` // the last tnode recover on this host (R35); nil if none
 	History           meta.History `json:",omitzero"`  // identifies the cluster's last recovery, on any host
 	LostWrites        []LostWrites `json:",omitempty"` // at most one for each machine
+	Succession        *Succession  `json:",omitempty"` // nil unless this directory has asked for a successor
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not

@@ -15,15 +15,16 @@ import (
 type Throttle struct {
 	ctx    context.Context //nolint:containedctx // lives only as long as the throttled work
 	urgent func() bool
+	lull   *loop.Lull
 	since  time.Time
 }
 
 // workSlice is how long work runs between pauses.
 const workSlice = time.Millisecond
 
-// NewThrottle returns a Throttle for work that starts now and ends with ctx.
-func NewThrottle(ctx context.Context, urgent func() bool) *Throttle {
-	return &Throttle{ctx, urgent, time.Now()}
+// NewThrottle returns a Throttle for work that starts now and ends with ctx. lull may be nil.
+func NewThrottle(ctx context.Context, lull *loop.Lull, urgent func() bool) *Throttle {
+	return &Throttle{ctx, urgent, lull, time.Now()}
 }
 
 // Step is called between small units of work and may sleep. It returns an error if the work is
@@ -37,6 +38,9 @@ func (t *Throttle) Step() error {
 		worked = 0
 	}
 	err := loop.Pause(t.ctx, min(worked, 10*workSlice)) // any longer time was spent waiting, not working
+	if err == nil {
+		err = t.lull.Yield(t.ctx, t.urgent)
+	}
 	t.since = time.Now()
 	return err
 }
