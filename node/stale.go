@@ -11,7 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/data/handback"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/verdict"
 )
@@ -152,13 +151,10 @@ func (n *Node) seekSuccession(r staleRejection) {
 	})
 }
 
-// succeed completes an approved succession.
+// succeed completes an approved succession. The successor hands back the last writes that the stale directory has saved (R61).
 func (n *Node) succeed() error {
 	if n.record.SuccessorApproved().IsZero() {
 		return nil
-	}
-	if err := handback.Discard(n.config.DataDir); err != nil { // the old WAL has these entries
-		return err
 	}
 	n.log.Warn("replacing the stale data directory; this host copies all rows again, and nothing is left to do",
 		"old_files", filepath.Join(n.config.DataDir, "replaced"))
@@ -186,7 +182,7 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 				"stop tnode here, keep its data directory, and see tnode help repair/disaster-recovery"
 	}
 	return fmt.Sprintf("this is a stale data directory of dnode %d (%s), so it does not serve or vote: %s", d, r.reason, alarm.StaleCauses),
-		"keep this data directory, which may have the only copy of some rows; " + alarm.AskOtherHost
+		"keep this data directory, which replaces itself unless it may have the only copy of some rows; " + alarm.AskOtherHost
 }
 
 // receive handles a frame from the network. A stale host passes nothing to Raft.

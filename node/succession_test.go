@@ -136,6 +136,7 @@ func TestStaleHostReplacesItself(t *testing.T) {
 		if isDnodeReady(t, p.onA, "2") {
 			t.Error("the replaced directory is ready")
 		}
+		awaitCell(t, p.onA, "SHOW ALARMS", "action", "from before the host was last replaced")
 		p.b.Stop()
 		p.swap()
 		p.b.Start()

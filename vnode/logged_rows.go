@@ -38,7 +38,9 @@ func (v *Vnode) LoggedRows(entry []byte) (rows []op.LoggedRows, omitted []string
 		kind, stmtID, body := op.DecodeStatement(&d)
 		statement := unpack.Checked(body)
 		if kind != op.KindInsert {
-			omitted = append(omitted, op.Describe(kind, body))
+			if description := op.Describe(kind, body); description != "" {
+				omitted = append(omitted, description)
+			}
 			continue
 		}
 

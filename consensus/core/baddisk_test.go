@@ -25,6 +25,13 @@ func learnsWitnessSync(cl *cluster, a, b *host) bool {
 	return a.m.peer(b.uuid).witnessSync > 0
 }
 
+// tickUntil delivers the ticks before end on time, so that a sync does not look like a wait for a CPU.
+func (l *lagging) tickUntil(end time.Duration) {
+	for at := l.now + l.m.conf.Tick; at < end; at += l.m.conf.Tick {
+		l.m.Step(at, []Event{Tick{}})
+	}
+}
+
 // A host that receives a snapshot writes more than the sender, so its syncs may take longer.
 func TestCatchingUpIsNotSlow(t *testing.T) {
 	const syncTime = 100 * time.Millisecond
@@ -36,6 +43,7 @@ func TestCatchingUpIsNotSlow(t *testing.T) {
 		fast := Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindHostState, State: peer.HostState{SyncTime: time.Millisecond}}}}
 		for ; l.now < speedSeconds*time.Second; l.now += syncTime {
 			l.m.Step(l.now, []Event{Written{Seq: l.m.seq}, l.heartbeat(1), fast, Tick{}, HealthCheck{}}) // the check causes a Write
+			l.tickUntil(l.now + syncTime)
 		}
 		if l.m.DiskSlow() == catchesUp {
 			t.Errorf("catching up: %t, slow: %t", catchesUp, l.m.DiskSlow())
@@ -52,6 +60,7 @@ func TestFullDiskIsNotCompared(t *testing.T) {
 		fast := Received{From: l.leader, Role: peer.Member, Messages: []peer.Message{{Kind: peer.KindHostState, State: state}}}
 		for ; l.now < speedSeconds*time.Second; l.now += syncTime {
 			l.m.Step(l.now, []Event{Written{Seq: l.m.seq}, l.heartbeat(1), fast, Tick{}, HealthCheck{}})
+			l.tickUntil(l.now + syncTime)
 		}
 		if l.m.DiskSlow() != wantSlow {
 			t.Errorf("the other disk has condition %d; slow: %t, want %t", disk, l.m.DiskSlow(), wantSlow)

@@ -23,11 +23,12 @@ func (c SucceedDnode) Check(v *meta.View, now time.Time) error {
 	_, isTaken := v.DnodeOf(c.Successor)
 	switch {
 	case !known || c.Stale.IsZero() || isTaken || c.Successor.IsZero():
-		return meta.Errorf(errcode.NoDnode, "that directory is not in the cluster, or its successor already is")
+		return meta.Errorf(errcode.NoDnode, "it is a copy from before the host was last replaced")
 	case d.Dropped || d.Dropping || d.Restoring:
 		return meta.Errorf(errcode.Conflict, "an operator is removing or replacing it")
 	case !d.Succeeded.IsZero() && now.Sub(d.Succeeded) < successionInterval:
-		return meta.Errorf(errcode.Conflict, "it was already replaced within the last week, so its disk probably loses writes")
+		return meta.Errorf(errcode.Conflict,
+			"it was already replaced within the last week; unless somebody has restored it, its disk probably loses writes")
 	}
 
 	for _, g := range v.Groups {

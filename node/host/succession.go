@@ -92,8 +92,6 @@ func (h *Host) SeekSuccession(ctx context.Context) (approved bool) {
 		reason := "it waits for replaceStaleAfter"
 		if err != nil {
 			reason = err.Error()
-		} else if h.leavesAlertToMaster() { // an alert that it has sent must not be cleared by the master's answer
-			h.quietUntil.Store(new(time.Now().Add(answerTTL)))
 		}
 		if reason != logged && ctx.Err() == nil {
 			logged = reason
@@ -129,6 +127,9 @@ func (h *Host) requestSuccession(ctx context.Context, waited time.Duration) (app
 	}
 
 	a, err := h.askForSuccession(ctx, q)
+	if err == nil && h.leavesAlertToMaster() { // an alert that it has sent must not be cleared by the master's answer
+		h.quietUntil.Store(new(time.Now().Add(answerTTL)))
+	}
 	switch {
 	case err != nil:
 		return false, err
@@ -184,17 +185,24 @@ func (h *Host) handleSuccession(ctx context.Context, from peer.Remote, body []by
 	q.Stale = from.UUID
 
 	v := h.View()
-	a := successionResponse{Obstacle: "it lacks the cluster's current secret"}
-	if v.Cluster.ID != 0 && hmac.Equal(q.Seal, successionSeal(v.Cluster.Secret, q.Stale, q.Successor)) {
-		ctx, cancel := context.WithTimeout(ctx, successionTimeout)
-		defer cancel()
-		var err error
-		if a, err = methodSucceed.Call(ctx, h.Forward, id.Mnode, q); err != nil {
-			return nil, err
+	if v.Cluster.ID == 0 || !hmac.Equal(q.Seal, successionSeal(v.Cluster.Secret, q.Stale, q.Successor)) {
+		const obstacle = "it lacks the cluster's current secret"
+		if d, known := v.DnodeOf(q.Stale); known {
+			h.successions.Store(d.ID, successionAnswer{time.Now(), obstacle})
 		}
+		return nil, errors.New(obstacle)
 	}
-	if d, known := v.DnodeOf(q.Stale); known {
-		h.successions.Store(d.ID, successionAnswer{time.Now(), a.Obstacle})
+
+	ctx, cancel := context.WithTimeout(ctx, successionTimeout)
+	defer cancel()
+	a, err := methodSucceed.Call(ctx, h.Forward, id.Mnode, q)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range v.CurrentDnodes() { // a copy from before the last succession has only the endpoint
+		if d.UUID == q.Stale || d.EndPoint == q.EndPoint {
+			h.successions.Store(d.ID, successionAnswer{time.Now(), a.Obstacle})
+		}
 	}
 	return json.Marshal(a)
 }

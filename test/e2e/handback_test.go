@@ -262,3 +262,27 @@ func TestUnpromisedWriteIsNotHandedBack(t *testing.T) {
 	awaitHandedBack(t, old)
 	awaitValues(t, other, "SELECT s FROM d.t", "takeover "+lastWrite)
 }
+
+// A second power cut makes the host with the write stale, before it could hand that back.
+func TestSuccessorHandsBack(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPair(t)
+	query(t, c, "ALTER CLUSTER SET replaceStaleAfter '1s'")
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, s VARCHAR(20))")
+	cutAfter(t, "INSERT INTO d.t VALUES (1700000000001, '"+lastWrite+"')", arb, a, b)
+	query(t, dial(t, a), "INSERT INTO d.t VALUES (1700000000002, 'later')")
+	a.StopWith(syscall.SIGKILL)
+
+	revert, starts := saveDataDir(t, b), b.CountLog("msg=serving")
+	b.Start()
+	await(t, "the host has started", func() bool { return b.CountLog("msg=serving") > starts })
+	time.Sleep(time.Second) // the arbitrator learns of that start
+	b.StopWith(syscall.SIGKILL)
+	revert()
+
+	programs.AwaitServing(t, a.Start())
+	b.Start().AwaitLog("nothing is left to do")
+	awaitValues(t, a, "SELECT s FROM d.t", lastWrite+" later")
+	awaitHandedBack(t, b)
+}

@@ -71,11 +71,12 @@ func DecodeLoggedRows(d *unpack.Reader) []LoggedRows {
 }
 
 // Describe names a statement and its table for the log, such as "Delete meters". It shows no value.
+// It returns "" for an internal statement, which no user could run again.
 func Describe(kind Kind, body []byte) string {
 	d := unpack.Checked(body)
 	cmd := Decode(&d, kind)
 	if d.End() != nil {
-		return fmt.Sprintf("internal statement of kind %d", kind)
+		return ""
 	}
 	if dated, ok := cmd.(Dated); ok {
 		cmd = dated.Op

@@ -49,14 +49,6 @@ func Open(c Config) (*Service, error) {
 	return s, nil
 }
 
-// Discard removes the entries of a stopped host.
-func Discard(dataDir string) error {
-	if err := os.Remove(filepath.Join(dataDir, fileName)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
 func (s *Service) path() string { return filepath.Join(s.DataDir, fileName) }
 
 // SaveUncommitted adds the entries of log that are not known to be committed. Call it after a boot, before the groups run.
@@ -138,7 +130,7 @@ func (s *Service) save() {
 	if len(s.entries) > 0 {
 		err = checkfile.Write(s.path(), fileMagic, encodeEntries(s.entries))
 	} else {
-		err = Discard(s.DataDir) // if a power cut undoes it, the hand-back is repeated
+		err = os.RemoveAll(s.path()) // if a power cut undoes it, the hand-back is repeated
 	}
 
 	if err != nil && !s.failing {

@@ -176,15 +176,22 @@ func (s *Service) settle(e *entry) (done bool) {
 
 	// After a snapshot, the local history may show neither the entry nor a conflict. The leader then decides.
 	conflicts := status.Terms.Compare(terms.History{{Term: e.term, First: e.index, Last: e.index}}) != nil
-	passed := status.Applied >= e.index || conflicts && status.Applied >= status.Commit
-	_, isMember := group.MemberByUUID(s.Host.Self())
-	hasLeft := !runs && (!isMember || group.State == meta.Dropping)
+	// The successor of a stale directory (R62) has the catalog only once its new replica has caught up.
+	own, isMember := group.MemberByUUID(s.Host.Self())
+	passed := status.Applied >= e.index || conflicts && status.Applied >= status.Commit && isMember && !own.Joining
+	hasLeft := !runs && (!slices.ContainsFunc(group.DataMembers(), s.isOwn(view)) || group.State == meta.Dropping)
 	if !passed && !hasLeft {
 		return false
 	}
 
 	s.extract(e)
 	return false
+}
+
+// isOwn returns a function that reports whether a member is of this host, or of the directory that it has succeeded.
+func (s *Service) isOwn(view *meta.View) func(meta.Member) bool {
+	self, _ := view.DnodeOf(s.Host.Self())
+	return func(m meta.Member) bool { return m.UUID == s.Host.Self() || m.Dnode == self.ID }
 }
 
 // describes reports whether view is recent enough to have known g.
@@ -289,7 +296,7 @@ func (s *Service) mayBeForgotten(ctx context.Context, view *meta.View, e *entry)
 	defer cancel()
 
 	group, _ := view.Group(e.group)
-	others := slices.DeleteFunc(group.DataMembers(), func(m meta.Member) bool { return m.UUID == s.Host.Self() })
+	others := slices.DeleteFunc(group.DataMembers(), s.isOwn(view))
 	if len(others) == 0 || slices.ContainsFunc(others, view.DirectoryLost) {
 		return true, nil
 	}

@@ -104,7 +104,11 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 			problem:   in.Problems[d.ID].Unready,
 		}
 		e.probed = in.Probed(d)
-		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
+		if in.Succession != nil {
+			host.succession = in.Succession(d.ID)
+		}
+		isRetired := e.probed.Cause == plan.NewDirectory && host.succession.Obstacle != ""
+		e.stale = !e.connected && (in.Stale(d.UUID) || isRetired) // a connected directory has passed verification
 
 		// A hint that the host is gone never overrules its traffic, or a newer report. An open connection
 		// does not suffice, because a connection to a frozen host takes seconds to time out.
@@ -115,9 +119,6 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		}
 		host.online, host.unready = e.assess(in.Interval)
 		host.stale = e.stale
-		if in.Succession != nil {
-			host.succession = in.Succession(d.ID)
-		}
 		if host.ready() && in.ClockSkew != nil {
 			host.clockOffset = in.ClockSkew(d.ID)
 		}

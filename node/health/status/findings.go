@@ -183,8 +183,9 @@ func (o Overview) findHosts(add addFinding) {
 func (o Overview) adviseSuccession(d DnodeRow) string {
 	switch s := d.Succession; {
 	case s.After > 0:
-		return fmt.Sprintf("nothing: no row is lost, and after %s the host sets its files aside and copies all rows again. "+
-			"Only if it is a clone, or you have restored it on purpose, stop tnode there before then", printable.Duration(s.After))
+		return fmt.Sprintf("nothing: no row is lost, and %s after its start (replaceStaleAfter) "+
+			"the host sets its files aside and copies all rows again. Only if it is a clone, or you have restored it on purpose, "+
+			"stop tnode there before then: see tnode help reference/rare-failures#a-reverted-vm", printable.Duration(s.After))
 	case s.Obstacle != "":
 		return "it does not replace itself, because " + s.Obstacle + "; " + o.adviseStale(d.ID)
 	}
@@ -198,9 +199,10 @@ func (o Overview) adviseStale(dnode id.Host) string {
 		return keepDirectory + ", and start all other machines. If this advice remains, and no newer copy of that directory exists, " +
 			"save its rows with tnode salvage before any tnode recover: " + alarm.SeeSalvage
 	}
-	return "every database is served without it, so after a power cut, stop tnode there, move the contents of its dataDir aside, " +
-		"turn off the write cache of its disk or use a new disk, and " + alarm.ReplaceHost + ". " +
-		"If it was restored from a copy and the original still exists, stop it and put the original back instead"
+	return "every database is served without it. " +
+		"If it was restored from a copy and the original still exists, stop it and put the original back. " +
+		"Otherwise stop tnode there, save its rows with tnode salvage, move the contents of its dataDir aside, and " +
+		alarm.ReplaceHost + ". After a power cut, first turn off the write cache of its disk or use a new disk"
 }
 
 // resolveStaleFirst takes the place of the advice to bring back a host whose directory is stale.
