@@ -29,6 +29,8 @@ const (
 	// writePrefix precedes the method of a client's write, whose body starts with View.Prohibitions (u64 LE)
 	// and the length-prefixed user.
 	writePrefix = "write."
+	// readPrefix precedes the method of any other request to a vgroup, whose response ends with View.Prohibitions (u64 LE).
+	readPrefix = "read."
 	// attemptTimeout is the timeout of one attempt. CREATE DATABASE may take 20 s. A broken connection
 	// or a leader change ends an attempt much earlier.
 	attemptTimeout    = 30 * time.Second
@@ -59,6 +61,7 @@ func (h *Host) Handle(method string, fn rpc.Handler) {
 	h.handlers.mu.Unlock()
 	h.handleRemote(method, fn)
 	h.handleRemote(writePrefix+method, h.rejectStaleWriters(fn))
+	h.handleRemote(readPrefix+method, h.reportProhibitions(fn))
 }
 
 // recovering makes a panic of fn fail only its request. The outcome is unknown, because fn may have

@@ -78,7 +78,8 @@ func FuzzCalls(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, net := isolatedHost(rec, &meta.View{Dnodes: members})
 		for method, run := range net.calls {
-			method = strings.Replace(method, writePrefix, "", 1)
+			isRead := strings.HasPrefix(method, callPrefix+readPrefix)
+			method = strings.NewReplacer(writePrefix, "", readPrefix, "").Replace(method)
 			if method == callPush {
 				continue // called last, because the pushed View may remove all members
 			}
@@ -92,6 +93,9 @@ func FuzzCalls(tf *testing.F) {
 			answer, err := run(t.Context(), peer.Remote{UUID: id.UUID{2}}, req)
 			if forwarded && err == nil {
 				answer, err = outcome.Decode(id.Mnode, answer)
+			}
+			if isRead && err == nil {
+				answer = answer[:len(answer)-8]
 			}
 			if errors.Is(err, consensus.ErrUnknownOutcome) {
 				t.Errorf("%s of %q has panicked: %v", method, body, err)
