@@ -90,7 +90,7 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 		}
 		r.hosts[i] = h
 
-		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\n"+
+		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\ndefaultPassword 1\n"+
 			"serverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
 			r.hosts[0].listen, ports[serverIndex], ports[httpIndex], ports[gossipIndex],
 			h.data, filepath.Join(dir, name+"-log"))

@@ -60,13 +60,25 @@ func (t *Tool) Init(ctx context.Context) error {
 	return adviseAfterInit(ctx, d, serving)
 }
 
-// applyArguments adds the hosts and the flags of the command line to d.
+// applyArguments adds the hosts and the flags of the command line to d. A new cluster gets TLS unless they decline it.
 func applyArguments(ctx context.Context, d *draft) error {
+	t := d.tool
+	defaultsToTLS := d.isNew() && !t.IsSet("tls")
+	t.TLS = t.TLS || defaultsToTLS
 	hosts, err := initHosts(d)
-	if err != nil {
-		return err
+	if err == nil {
+		err = applyHosts(ctx, d, hosts)
 	}
-	return applyHosts(ctx, d, hosts)
+	if defaultsToTLS && (d.config.UsesTLS() || d.isMember() || !d.isFirst()) { // it has a certificate, or creates no cluster
+		t.TLS = t.TLS && t.CAKey != ""
+	}
+	return err
+}
+
+// isNew reports whether neither an earlier configuration nor a backup has the choices for this host.
+func (d *draft) isNew() bool {
+	hasSavedAnswers := d.tool.IsSet("from") && !d.tool.WithoutKey
+	return !conf.IsSet(d.text, "firstEp") && !hasSavedAnswers
 }
 
 // applyHosts is applyArguments for given hosts.
@@ -112,16 +124,14 @@ func (d *draft) isFirst() bool { return d.config.FirstEp == d.config.EndPoint() 
 // initHosts returns the data hosts from the arguments or the terminal. A configured host needs none.
 func initHosts(d *draft) (hosts []string, err error) {
 	hosts = d.tool.Hosts
-	isNew := !conf.IsSet(d.text, "firstEp")
-	hasSavedAnswers := d.tool.IsSet("from") && !d.tool.WithoutKey
-	if isNew && !hasSavedAnswers && term.IsTerminal(int(os.Stdin.Fd())) {
+	if d.isNew() && term.IsTerminal(int(os.Stdin.Fd())) {
 		if hosts, err = d.tool.askOmitted(hosts); err != nil {
 			return nil, err
 		}
 	}
 
 	switch {
-	case isNew && len(hosts) == 0:
+	case !conf.IsSet(d.text, "firstEp") && len(hosts) == 0:
 		return nil, usage(errors.New("expected the names of the data hosts"))
 	case len(hosts) > 2:
 		return nil, usage(fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with tnode invite",
@@ -141,7 +151,7 @@ func initSettings(ctx context.Context, d *draft, hosts []string) ([]conf.Setting
 		return given, nil
 	}
 
-	settings := d.unset(conf.Setting{Key: "defaultPassword", Value: "0"}, conf.Setting{Key: "remoteAdmission", Value: "0"})
+	settings := d.unset(conf.Setting{Key: "remoteAdmission", Value: "0"})
 	settings = append(settings, conf.Setting{Key: "firstEp", Value: hosts[0]})
 	if len(hosts) == 2 {
 		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[1]})

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -64,11 +65,15 @@ func rebuildSite(ctx context.Context, d *draft) error {
 
 	fmt.Fprintf(d.tool.Out, "Restoring the state of %s. Clients are refused until that is done.\n",
 		origin.Taken.Local().Format(time.DateTime))
+	withheld, err := withholdShared(origin)
+	if err != nil {
+		return err
+	}
 	gaps := restoreOrigin(ctx, d, origin)
 	if gaps != nil && !errors.As(gaps, new(backups.GapsError)) {
 		return fmt.Errorf("%w\nTo resume the rebuild, repeat this command unchanged", gaps)
 	}
-	return errors.Join(gaps, adviseAfterRebuild(ctx, d, origin))
+	return errors.Join(gaps, adviseAfterRebuild(ctx, d, origin, withheld))
 }
 
 // readOrigin opens the backup with the recovery key, unless the operator has chosen to continue without it.
@@ -133,6 +138,10 @@ func startFromOrigin(ctx context.Context, d *draft, o *backups.Origin) (err erro
 
 	// Check the old addresses and the new ones: a machine of the lost cluster may still run at either.
 	lost.Hosts = union(lost.Hosts, []string{d.config.FirstEp, d.config.SecondEp})
+	if address, err := conf.ParseServiceAddress(d.config.ServiceAddress); err == nil { // this host would take it
+		_, port, _ := net.SplitHostPort(d.config.FirstEp)
+		lost.Hosts = append(lost.Hosts, net.JoinHostPort(address.Addr().String(), port))
+	}
 	lost.Arbitrators = union(lost.Arbitrators, conf.Arbitrators(d.config.Arbitrator))
 	if lost.EnrolKey, err = d.enrolKey(); err != nil {
 		return err
@@ -166,8 +175,10 @@ func union(a, b []string) []string {
 
 // savedSettings returns the lines of the lost cluster's configuration.
 func savedSettings(d *draft, s *rebuild.State) []conf.Setting {
-	hasOwnPort := func(line conf.Setting) bool { return line.Key == "httpPort" && conf.IsSet(d.text, line.Key) }
-	return append(slices.DeleteFunc(slices.Clone(s.Host.Settings), hasOwnPort), conf.Setting{Key: "clusterName", Value: s.Name})
+	isOmitted := func(line conf.Setting) bool { // root gets its saved password
+		return line.Key == "defaultPassword" || line.Key == "httpPort" && conf.IsSet(d.text, line.Key)
+	}
+	return append(slices.DeleteFunc(slices.Clone(s.Host.Settings), isOmitted), conf.Setting{Key: "clusterName", Value: s.Name})
 }
 
 // applyState gives d the hosts and the key files of the lost cluster. The command line takes precedence.
@@ -260,7 +271,7 @@ func restoreOrigin(ctx context.Context, d *draft, o *backups.Origin) error {
 	return backups.New(cluster, os.Stderr).Rebuild(ctx, o)
 }
 
-func adviseAfterRebuild(ctx context.Context, d *draft, o *backups.Origin) error {
+func adviseAfterRebuild(ctx context.Context, d *draft, o *backups.Origin, withheld []string) error {
 	w := printable.NewWriter(d.tool.Out)
 	var joinFlags []string
 	if o.State == nil {
@@ -270,7 +281,7 @@ func adviseAfterRebuild(ctx context.Context, d *draft, o *backups.Origin) error 
 				"tnode restore --users --without-key %s\n", o.Path)
 		}
 	} else {
-		adviseOnState(w, d.config, o.State)
+		adviseOnState(w, d.config, o.State, withheld)
 		if labels := o.State.Host.Hosts[d.config.SecondEp]; labels != "" {
 			joinFlags = []string{"--set", "labels=" + labels}
 		}
@@ -285,10 +296,15 @@ func adviseAfterRebuild(ctx context.Context, d *draft, o *backups.Origin) error 
 
 // adviseOnState prints what a rebuild has restored from the sealed state s. It then prints the steps that are left to the
 // operator: scheduling backups, resuming pipes, labelling renamed hosts and setting the primary site.
-func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State) {
-	if s.Settings[conf.BackupSchedule] == "" {
+func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State, withheld []string) {
+	switch {
+	case len(withheld) > 0:
+		fmt.Fprintf(w, "The accounts, settings and alerts are restored. The backup is not from the schedule's directory, "+
+			"so this may be a rehearsal.\nIf this is the real site, run:\n  %s\n"+
+			"Otherwise, tnode alerts remove keeps its alarms from the real recipients.\n", strings.Join(withheld, "\n  "))
+	case s.Settings[conf.BackupSchedule] == "":
 		fmt.Fprintln(w, "The accounts, settings and alerts are restored. The backup has no schedule: run tnode backup schedule DIR.")
-	} else {
+	default:
 		fmt.Fprintln(w, "The accounts, settings, alerts and backup schedule are restored.")
 	}
 	fmt.Fprintln(w, "A collector that was added after this backup is refused: see tnode help repair/restore#newer-collectors")

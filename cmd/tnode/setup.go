@@ -29,8 +29,9 @@ func initCommand() *cli.Command {
 					"clients connect to it, and it moves to the other host in a failover",
 			},
 			&cli.BoolFlag{
-				Name:  "tls",
-				Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate",
+				Name: "tls", DisableDefaultText: true,
+				Usage: "serve clients with TLS, from a new certificate authority (CA); " +
+					"a new cluster does so unless you give --tls=false",
 			},
 			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
 			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; if it is missing, this host's CA is put there"},

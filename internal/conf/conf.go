@@ -45,7 +45,7 @@ type Config struct {
 	PlainClients string // addresses and subnets that may use plain HTTP despite TLS (see AdmitsPlain); default none
 
 	RemoteAdmission bool // CREATE DNODE and RESTORE DNODE are accepted from the network; default false
-	DefaultPassword bool // root starts with the public default password in a cluster that this host bootstraps; default true
+	DefaultPassword bool // root starts with the public default password in a cluster that this host bootstraps
 
 	DataDir string // default /var/lib/tnode
 	LogDir  string // default /var/log/tnode

@@ -73,9 +73,9 @@ func keysOf(c *Config) []key {
 			doc: "CA certificates file; clients must present a certificate signed by one of these CAs; none is required if empty"},
 		{name: PlainClients, field: &c.PlainClients, kind: kindSubnets,
 			doc: "clients that may also use plain HTTP and ws:// although httpPort has TLS; it has no effect with tlsClientCA"},
-		{name: "defaultPassword", field: &c.DefaultPassword, defaultValue: "1", max: 1,
-			doc: "0: in a cluster that this host bootstraps, root has no password, and so no login, until tnode password sets one; " +
-				"no effect on an existing cluster"},
+		{name: "defaultPassword", field: &c.DefaultPassword, defaultValue: "0", max: 1,
+			doc: "1: in a cluster that this host bootstraps, root has TDengine's public password, " +
+				"instead of none until tnode password sets one; no effect on an existing cluster"},
 		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
 			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas; a second endpoint names a spare"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,

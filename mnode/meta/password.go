@@ -31,8 +31,8 @@ const (
 const (
 	minPassword = 8 // as in SQL
 	maxPassword = 255
-	// DefaultPassword is the password of root in a new cluster, as in TDengine, unless the setting
-	// defaultPassword is 0. The cluster warns about it until it is changed.
+	// DefaultPassword is the password of root in a new cluster, as in TDengine, if the setting
+	// defaultPassword is 1. The cluster warns about it until it is changed.
 	DefaultPassword = "taosdata"
 )
 

@@ -45,6 +45,9 @@ var (
 	ErrAuthFailed = errors.New("Authentication failure") //nolint:staticcheck // the text is part of the protocol
 	// ErrDefaultPassword reports that a remote client or a web page used the publicly known default password.
 	ErrDefaultPassword = fmt.Errorf("%w: the default password is refused", ErrAuthFailed)
+	// errNoDefaultPassword depends only on the password that was tried, so it reveals nothing about the account.
+	errNoDefaultPassword = fmt.Errorf("%w: there is no default password; give the account's own, "+
+		"or set one on a data host with tnode password", ErrAuthFailed)
 )
 
 // SetChallenge sets the WWW-Authenticate header of a 401 response, unless it is already set. Many
@@ -272,6 +275,9 @@ func (a *Authenticator) Login(ctx context.Context, user, password string) (acces
 		local:     overSocket(ctx),
 	}
 	if err := a.compare(ctx, try, password); err != nil {
+		if password == meta.DefaultPassword && err == ErrAuthFailed { //nolint:errorlint // a wrapped one has its own remedy
+			err = errNoDefaultPassword
+		}
 		return access.Session{User: user}, err
 	}
 

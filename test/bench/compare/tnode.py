@@ -20,6 +20,7 @@ arbitrator  {w}:6042
 fqdn        {address}
 dataDir     {home}/data
 logDir      {home}/log
+defaultPassword 1
 """
 
 

@@ -36,7 +36,7 @@ func NewHost(t testing.TB, first, arbitrator string, more ...string) *Process {
 	}
 	lines := []string{
 		"firstEp " + first, "fqdn 127.0.0.1", "bind 127.0.0.1", fmt.Sprint("serverPort ", port), fmt.Sprint("httpPort ", http), fmt.Sprint("gossipPort ", FreePort(t)),
-		"dataDir " + filepath.Join(p.Dir, "data"), "logDir " + filepath.Join(p.Dir, "log"), "numOfMnodes 2",
+		"dataDir " + filepath.Join(p.Dir, "data"), "logDir " + filepath.Join(p.Dir, "log"), "numOfMnodes 2", "defaultPassword 1",
 	}
 	if arbitrator != "" {
 		lines = append(lines, "arbitrator "+arbitrator)

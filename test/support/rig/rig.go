@@ -141,7 +141,7 @@ func (r *Rig) Configure(name, first, second string) error {
 	lines := append([]string{
 		"firstEp " + r.PeerEndPoint(first), "fqdn " + r.net.address(name),
 		"dataDir " + filepath.Join(r.data(name), dataName), "logDir " + r.LogDir(name),
-		"arbitrator " + r.net.address(Arbitrator) + ":6042",
+		"arbitrator " + r.net.address(Arbitrator) + ":6042", "defaultPassword 1",
 	}, r.config...)
 	for site, hosts := range r.sites {
 		if slices.Contains(hosts, name) {
