@@ -34,7 +34,7 @@ type Failure struct {
 	Table string `json:",omitempty"` // table whose definitions conflict
 	Login bool   `json:",omitzero"`  // the sink did not accept the account or its password
 
-	// HeldPassword is set if the sink has imported the accounts, except for a password that the pipe may not set.
+	// HeldPassword is set if the sink has imported the accounts, except for a password or a removal that the pipe may not make.
 	HeldPassword bool `json:",omitzero"`
 }
 

@@ -66,7 +66,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 					limit = maxThinInterruption
 				}
 				if refused || time.Since(lastHealthy) > limit {
-					return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
+					return f.keptError()
 				}
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // This file connects tnode pipe to a cluster: the source of a pipe, or its sink, which receives
@@ -60,9 +61,10 @@ const outdatedCAAdvice = "its name is newer than your CA file: copy ca.crt from 
 type cluster struct {
 	Access // a copy, whose Config is completed by open
 
-	role   string // "source" or "sink", as on the command line
-	name   string // for messages: the host that answered the login, as the operator wrote it
-	id     string // the cluster ID; empty if the account may not read it
+	role   string      // "source" or "sink", as on the command line
+	name   string      // for messages: the host that answered the login, as the operator wrote it
+	id     string      // the cluster ID; empty if the account may not read it
+	level  level.Level // zero if id is empty
 	client *client.Client
 
 	pipeURLs     []string         // the addresses to store in a pipe to this cluster
@@ -107,7 +109,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	if len(rows) > 0 {
 		c.name = cmp.Or(c.hostArgs[c.client.EndPoint()], c.name)
 		id, _ := strconv.ParseInt(rows[0]["id"], 10, 64) // signed here, but unsigned in SHOW PIPES
-		c.id = fmt.Sprint(uint64(id))
+		c.id, c.level = fmt.Sprint(uint64(id)), level.Level(rows[0].count("level"))
 	}
 	return c, err
 }

@@ -134,7 +134,7 @@ func TestMissingObjectOffersAlternative(t *testing.T) {
 
 func TestOnlyAllWidensAPipe(t *testing.T) {
 	for _, all := range []bool{false, true} {
-		if got := (StartOptions{All: all}).extendStatements("p"); slices.Contains(got, "ALTER PIPE p ADD ALL DATABASES") != all {
+		if got := (StartOptions{All: all}).extendStatements(pipe{name: "p", source: &cluster{}}); slices.Contains(got, "ALTER PIPE p ADD ALL DATABASES") != all {
 			t.Errorf("all %t: got %q", all, got)
 		}
 	}

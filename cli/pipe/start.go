@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -40,7 +41,7 @@ type StartOptions struct {
 	Databases []string // if empty, a new pipe ships all and an existing one keeps its list
 	All       bool     // make an existing pipe ship all databases
 	Users     bool     // also ship users and grants
-	Merge     bool     // also feed databases that have an unrelated source
+	Merge     bool     // join the sink's unrelated databases, and with Users its accounts, of the same names
 	Site      string   // if set, the source is the site of this name, and the sink its hub (site.go)
 	Wait      bool     // wait for the initial sync
 
@@ -67,6 +68,9 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 		if opts.Interval != nil {
 			s.hasInterval = *opts.Interval > 0
 		}
+		if err := t.checkNamesakes(ctx, s.pipe, opts); err != nil {
+			return err
+		}
 		pipes = append(pipes, s.pipe)
 		addsDatabases := len(opts.Databases) > 0 || opts.All
 		hasFixedList := s.databases != "" && !s.shipsAll() // databases is empty for a new pipe
@@ -76,7 +80,14 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 		}
 	}
 
-	if err := t.applyChanges(ctx, changes); err != nil || !opts.Wait {
+	shared, err := t.sharedDatabases(ctx, pipes[0], opts)
+	if err != nil {
+		return err
+	}
+	if err := t.applyChanges(ctx, changes); err != nil {
+		return err
+	}
+	if err := awaitVerdict(ctx, pipes[0], shared); err != nil || !opts.Wait {
 		return err
 	}
 	if err := t.awaitCaughtUp(ctx, pipes, opts.Databases); err != nil {
@@ -148,7 +159,7 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (changes []pipeC
 		if err := opts.checkSite(p); err != nil {
 			return nil, err
 		}
-		s := pipeChange{pipe: p, result: "started", statements: opts.extendStatements(p.name)}
+		s := pipeChange{pipe: p, result: "started", statements: opts.extendStatements(p)}
 		explicitUser := i == 0 && t.Sink.ExplicitUser // the later pipes are the reverse ones
 		options, err := t.planAccountChange(ctx, opts, &s, explicitUser)
 		if err != nil {
@@ -303,7 +314,7 @@ func (opts StartOptions) planUpdate(ctx context.Context, p pipe, to *cluster) (p
 	renew := to.CA != "" || !slices.Equal(s.urls, p.urls)
 	options, err := opts.planAccount(ctx, &s, to, renew)
 	options = to.withCA(append(options, urlsOption(s.urls)))
-	s.statements = append([]string{modifySink(s.name, options...)}, opts.extendStatements(s.name)...)
+	s.statements = append([]string{modifySink(s.name, options...)}, opts.extendStatements(s.pipe)...)
 	return s, err
 }
 
@@ -334,25 +345,33 @@ func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (
 	return s, err
 }
 
-// extendStatements returns the statements that extend and start an existing pipe.
-func (opts StartOptions) extendStatements(name string) (statements []string) {
-	if len(opts.Databases) > 0 || opts.All {
-		statements = append(statements, (&sql.AlterPipe{
-			Name:   name,
-			Add:    append([]string(nil), opts.Databases...),
-			AddAll: len(opts.Databases) == 0,
-		}).String())
+// extendStatements returns the statements that extend and start the existing pipe p.
+func (opts StartOptions) extendStatements(p pipe) (statements []string) {
+	var add, users, merge string
+	if len(opts.Databases) > 0 {
+		add = " ADD DATABASE " + quoted(opts.Databases...)
+	} else if opts.All {
+		add = " ADD ALL DATABASES"
 	}
 	if opts.Users {
-		statements = append(statements, (&sql.AlterPipe{Name: name, Source: sql.PipeSource{Users: &opts.Users}}).String())
+		users = " MODIFY SOURCE (" + pipeOption("source.users", "true") + ")"
 	}
 	if opts.Merge {
-		statements = append(statements, modifySink(name, pipeOption("sink.merge", "true")))
+		merge = " MODIFY SINK (" + pipeOption("sink.merge", "true") + ")"
+	}
+	changes := []string{add, users, merge}
+	if p.source.level.Has(level.Eighth) { // one statement, so that the merge covers exactly what it names
+		changes = []string{add + users + merge}
+	}
+	for _, change := range changes {
+		if change != "" {
+			statements = append(statements, "ALTER PIPE "+quoted(p.name)+change)
+		}
 	}
 	if opts.Interval != nil {
-		statements = append(statements, modifySink(name, pipeOption("sink.interval", opts.Interval.String())))
+		statements = append(statements, modifySink(p.name, pipeOption("sink.interval", opts.Interval.String())))
 	}
-	return append(statements, (&sql.SwitchPipe{Name: name, Databases: opts.Databases}).String())
+	return append(statements, (&sql.SwitchPipe{Name: p.name, Databases: opts.Databases}).String())
 }
 
 // checkDatabasesExist returns an error if a database in opts exists in none of the clusters. A mistyped

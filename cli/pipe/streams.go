@@ -170,3 +170,8 @@ func (f databaseStreams) describe() string {
 	r := f.worst()
 	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.source.name, strings.ToLower(r["status"]), r["note"])
 }
+
+// keptError returns the error of tnode pipe start for streams that keep failing.
+func (f databaseStreams) keptError() error {
+	return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
+}

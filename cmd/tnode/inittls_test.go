@@ -376,7 +376,7 @@ func TestReplaceCAOfSink(t *testing.T) {
 	vtest.Must(t, os.WriteFile(password, []byte("taosdata"), 0o600))
 	start := []string{"pipe", "start", "-c", source.Conf, "-i", "twin", "--sink-ca", filepath.Join(sink.Dir, setup.CACertName)}
 	login := []string{"--sink-user", "root", "--sink-password-file", password}
-	mustRunTnode(t, slices.Concat(start, login, []string{"-t", "https://" + sink.HTTP})...)
+	mustRunTnode(t, slices.Concat(start, login, []string{"--merge", "-t", "https://" + sink.HTTP})...)
 	mustRunTnode(t, start...) // an unchanged CA needs no login
 
 	replaceCA(t, sink)

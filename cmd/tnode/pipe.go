@@ -59,7 +59,7 @@ func pipeCommand() *cli.Command {
 						Name:  "as-site",
 						Usage: "send to a hub as the site `NAME`: into DATABASE_NAME, and without DELETE, DROP and RENAME",
 					},
-					&cli.BoolFlag{Name: "merge", Usage: "merge into databases that already have an unrelated source"},
+					&cli.BoolFlag{Name: "merge", Usage: "join the sink's own databases, and with --users its accounts, of the same names"},
 					&cli.DurationFlag{
 						Name:        "interval",
 						DefaultText: "1m with --as-site",

@@ -473,7 +473,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {
 	Name:   "ALTER PIPE",
-	Syntax: "ALTER PIPE pipe {ADD DATABASE db, ... | ADD ALL DATABASES}\nALTER PIPE pipe MODIFY {SOURCE | SINK} ('key'='value', ...)",
+	Syntax: "ALTER PIPE pipe [ADD DATABASE db, ... | ADD ALL DATABASES]\n" +
+		"  [MODIFY SOURCE ('key'='value', ...)] [MODIFY SINK ('key'='value', ...)]",
 	Text: "Changes only the given settings. The pipe continues from its current position. " +
 		"A change of the sink's hosts, user or CA needs sink.password again.",
 	Examples: []string{"ALTER PIPE ab ADD DATABASE log", "ALTER PIPE ab MODIFY SINK ('sink.password'='a new one')"},

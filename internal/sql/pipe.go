@@ -31,7 +31,7 @@ type (
 		Sink        PipeSink
 	}
 
-	// AlterPipe is ALTER PIPE name with one of ADD DATABASE, ADD ALL DATABASES, MODIFY SOURCE and
+	// AlterPipe is ALTER PIPE name with at least one of ADD DATABASE or ADD ALL DATABASES, MODIFY SOURCE and
 	// MODIFY SINK.
 	AlterPipe struct {
 		Name   string
@@ -94,14 +94,17 @@ func (p *parser) alterPipe() Statement {
 		s.Add = p.databases()
 	case p.accept("add", "all", "databases"):
 		s.AddAll = true
-	case p.accept("modify", "source"):
+	}
+	modifiesSource := p.accept("modify", "source")
+	if modifiesSource {
 		s.Source = p.pipeSource(p.pipeKeys(keyForwarding, keyUsers, keyRemovals))
-	case p.accept("modify", "sink"):
+	}
+	if p.accept("modify", "sink") {
 		s.Sink = p.pipeSink()
 		if s.Sink.String() == "" {
 			p.fail(errorf(errcode.Invalid, "Invalid parameters: MODIFY SINK names nothing to change"))
 		}
-	default:
+	} else if s.Add == nil && !s.AddAll && !modifiesSource {
 		p.unexpected()
 	}
 	if s.Source.Removals != nil || s.Sink.Suffix != "" {
@@ -441,7 +444,7 @@ func pipeKeyTable() [][]string {
 		{keyIP + ", " + keyPort, "the same for one host; default port 6041"},
 		{keyUser + ", " + keyPassword, "sink account; default root, taosdata"},
 		{keyCA, "CA certificates for https, in PEM"},
-		{keyMerge, "'true': merge with unrelated sources"},
+		{keyMerge, "'true': join the sink's own databases that the statement adds, or else all; with source.users, also its accounts"},
 		{keySuffix, "'_ship7': added to the names of databases"},
 		{keyInterval, "'1m': send rows together, for a thin link"},
 		{keyPlugin, "ignored; accepted for compatibility"},

@@ -8,11 +8,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file maintains Database.NewTo. No operator has chosen to merge a database that appears after its pipe was
-// created, so the pipe asks its sink first (node/api/pipe/sources.go), and sends no grants on the database until then.
+// This file maintains Database.NewTo. Unless an operator has merged a database, a pipe asks its sink first
+// (node/api/pipe/sources.go), and sends no grants on the database until then.
 //
-//	CREATE or UNDROP DATABASE ──▶ new to the pipe ──▶ AcceptDatabase: the sink has nothing to lose
-//	                                     └──────────▶ AlterPipe: an operator merges it
+//	the pipe and the database meet ──▶ new to the pipe ──▶ AcceptDatabase: the sink's database is related
+//	                                          └──────────▶ AlterPipe: an operator merges it
 
 // newTo returns the NewTo of a database that gets a name now.
 func newTo(v *meta.View, name string) (pipes []uint64) {
@@ -57,14 +57,19 @@ func (c AcceptDatabase) accept(v *meta.View) meta.Result {
 	})
 }
 
-// mergeNewDatabases accepts the databases that c names, or all present ones if c sets 'sink.merge'. That option stays
-// on the pipe, but does not cover the databases that appear later.
+// mergeNewDatabases handles 'sink.merge' in c. It accepts the databases that c names, or else all present ones. The option
+// stays on the pipe, but covers no other database.
 func (c AlterPipe) mergeNewDatabases(v *meta.View, now time.Time) {
 	i, _ := v.PipeIndex(c.Name)
 	p := &v.Pipes[i]
-	mergesAll := c.Change.Merge != nil && *c.Change.Merge
+	merges := c.Change.Merge != nil && *c.Change.Merge
 	for _, db := range v.Databases {
-		if db.IsNewTo(*p) && (mergesAll || slices.Contains(c.Change.Databases, db.Name)) {
+		named := slices.Contains(c.Change.Databases, db.Name)
+		accepts := merges && (named || len(c.Change.Databases) == 0)
+		if !v.Level.Has(level.Eighth) {
+			accepts = merges || named
+		}
+		if db.IsNewTo(*p) && accepts {
 			AcceptDatabase{db.Name, db.Created, p.Number}.accept(v)
 			p.Join(db.Name, now)
 			p.Starts++ // a refused stream would wait for a minute

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -13,12 +14,8 @@ import (
 // This file records the removals and passwords of this cluster for its pipes, and holds the commands that apply
 // those of other clusters. meta.Importer decides what an offer changes.
 
-const (
-	// maxDroppedUsers bounds View.DroppedUsers.
-	maxDroppedUsers = 4096
-	// maxImportedRemovals is the number of removals, in all accounts, beyond which a pipe adds none.
-	maxImportedRemovals = 2 * maxGrants
-)
+// maxImportedRemovals is the number of removals, in all accounts, beyond which a pipe adds none.
+const maxImportedRemovals = 2 * maxGrants
 
 // recordsChanges reports whether the changes of u get records.
 func recordsChanges(v *meta.View, u meta.User) bool {
@@ -27,10 +24,18 @@ func recordsChanges(v *meta.View, u meta.User) bool {
 
 // recordRemoval records a REVOKE of this cluster, or an ENABLE 0 if revoked is zero.
 func recordRemoval(v *meta.View, u *meta.User, revoked meta.Grant, now time.Time) {
-	origin := cmp.Or(v.History.Origin, v.Cluster.ID)
-	u.Sharing = u.Sharing.WithRemoval(meta.AccountRemoval{Revoked: revoked, Origin: origin, Stamp: u.Sharing.NextStamp(now)})
+	u.Sharing = u.Sharing.WithRemoval(meta.AccountRemoval{Revoked: revoked, Origin: originOf(v), Stamp: u.Sharing.NextStamp(now)})
 	evictRemovals(v, u, now)
 }
+
+// recordLowering records a statement of this cluster if it turns a setting off.
+func recordLowering(v *meta.View, u *meta.User, setting string, on *bool, now time.Time) {
+	if on != nil && !*on && recordsChanges(v, *u) && v.Level.Has(level.Eighth) {
+		u.Sharing = u.Sharing.WithLowering(meta.Lowering{Setting: setting, Origin: originOf(v), Stamp: u.Sharing.NextStamp(now)})
+	}
+}
+
+func originOf(v *meta.View) id.Cluster { return cmp.Or(v.History.Origin, v.Cluster.ID) }
 
 // evictRemovals reduces the removals of u to their limit. No pipe brings back what an evicted one has removed.
 func evictRemovals(v *meta.View, u *meta.User, now time.Time) {
@@ -64,8 +69,8 @@ func forgetRegranted(v *meta.View, u meta.User) {
 
 // recordDrop adds d to View.DroppedUsers. The tombstone of an evicted drop still keeps its account out.
 func recordDrop(v *meta.View, d meta.DroppedUser) {
-	if !slices.ContainsFunc(v.DroppedUsers, func(o meta.DroppedUser) bool { return o.Key() == d.Key() }) {
-		v.DroppedUsers = append(slices.Clip(v.DroppedUsers[max(0, len(v.DroppedUsers)+1-maxDroppedUsers):]), d)
+	if !slices.ContainsFunc(v.DroppedUsers, d.Repeats) {
+		v.DroppedUsers = append(slices.Clip(v.DroppedUsers[max(0, len(v.DroppedUsers)+1-meta.MaxDroppedUsers):]), d)
 	}
 }
 
@@ -92,15 +97,17 @@ func PlanDrops(v *meta.View, offered []meta.DroppedUser) (c ImportDrops) {
 		return c
 	}
 
-	known := map[meta.DroppedUser]bool{}
+	known := map[meta.DroppedUser]bool{} // the records and their keys
 	for _, d := range v.DroppedUsers {
-		known[d.Key()] = true
+		known[d], known[d.Key()] = true, true
 	}
 	for _, d := range offered {
+		d.ByName = d.ByName && v.Level.Has(level.Eighth)
 		_, drops := v.DroppedBy(d)
-		isNew := !known[d.Key()] && len(known) < maxDroppedUsers && len(d.Name) <= maxUser
-		if (drops || isNew) && len(c.Dropped) < maxDroppedUsers {
-			known[d.Key()] = true
+		repeats := known[d] || known[d.Key()] && !d.ByName
+		isNew := !repeats && len(v.DroppedUsers)+len(c.Dropped) < meta.MaxDroppedUsers && len(d.Name) <= maxUser
+		if (drops || isNew) && len(c.Dropped) < meta.MaxDroppedUsers {
+			known[d], known[d.Key()] = true, true
 			c.Dropped = append(c.Dropped, d)
 		}
 	}
@@ -109,13 +116,32 @@ func PlanDrops(v *meta.View, offered []meta.DroppedUser) (c ImportDrops) {
 
 func (c ImportDrops) apply(v *meta.View, _ time.Time) meta.Result {
 	for _, d := range c.Dropped {
-		// With the time of this cluster, the tombstone could cover a successor that the source has already created.
-		if u, drops := v.DroppedBy(d); drops {
-			DropUser{u.Name}.apply(v, time.Unix(0, d.At).UTC())
+		u, drops := v.DroppedBy(d)
+		if d.ByName { // before the records of u, so that it also reaches further clusters first
+			recordDrop(v, d)
+		}
+		if drops {
+			// With the time of this cluster, or of a namesake, the tombstone could cover a successor that the source
+			// has already created.
+			at, covered := time.Unix(0, d.At).UTC(), u
+			if !u.Is(d) {
+				covered.Created = at
+			}
+			recordDrops(v, u, later(at, covered.Created), false)
+			removeUser(v, covered, at)
 		}
 		recordDrop(v, d)
 	}
 	return meta.Result{}
+}
+
+// recordDrops records the end of each identity of u.
+func recordDrops(v *meta.View, u meta.User, at time.Time, byName bool) {
+	if recordsChanges(v, u) {
+		for _, identity := range u.Identities() {
+			recordDrop(v, meta.DroppedUser{Name: u.Name, Identity: identity, At: at.UnixNano(), ByName: byName})
+		}
+	}
 }
 
 // ImportUser makes the change that meta.Importer has planned. It is rejected if the account has changed since.
@@ -158,6 +184,11 @@ func (c ImportUser) change(v *meta.View, now time.Time) meta.Result {
 	}
 	if c.Disabled {
 		u.TokenGeneration++
+	}
+	for _, name := range c.Lowered {
+		if setting := u.Setting(name); setting != nil {
+			*setting = false
+		}
 	}
 
 	if len(c.Revoked) > 0 {

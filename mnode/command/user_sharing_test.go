@@ -29,11 +29,11 @@ func (c *pipeFixture) sendUsers(sink *pipeFixture, account meta.User) (anyHeld b
 		sink.mustApply(drops)
 	}
 	for _, u := range offer.Users {
-		plan, changes, held := meta.Importer{View: sink.View, Account: account, Lapsed: offer.Lapsed, Excluded: offer.Excluded}.Plan(u)
+		plan, changes, held := meta.Importer{View: sink.View, Account: account, UserOffer: offer}.Plan(u)
 		if changes {
 			sink.mustApply(ImportUser{plan})
 		}
-		anyHeld = anyHeld || held
+		anyHeld = anyHeld || held != ""
 	}
 	return anyHeld
 }

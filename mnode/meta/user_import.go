@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -16,7 +18,7 @@ import (
 // Invariants:
 //
 //   - Only a record removes something. An account or a grant that an offer lacks stays.
-//   - A removal takes effect once on each copy of its account, and on no other account of that name.
+//   - A removal takes effect once on each copy of its account. user_namesake.go has the rule for other accounts of that name.
 //   - A removed right returns only from a cluster on whose copy that removal has taken effect.
 
 // A UserOffer is what a pipe tells its sink about accounts.
@@ -27,6 +29,8 @@ type UserOffer struct {
 	// of them, and must not mistake them for its own.
 	Lapsed   []GrantTombstone `json:",omitempty"`
 	Excluded Exclusions       `json:",omitzero"`
+	// Since and Merged are Pipe.UsersSince and Pipe.UsersMerged.
+	Since, Merged time.Time `json:",omitzero"`
 }
 
 // Exclusions lists the databases on which an offer has REVOKEs, although they have REPLICATE 0 or the sink has not
@@ -48,7 +52,11 @@ func (v *View) UserOffer(p Pipe) UserOffer {
 		return db.NoReplicate || db.IsNewTo(p)
 	}
 
-	offer := UserOffer{Dropped: v.DroppedUsers}
+	offer := UserOffer{Since: p.UsersSince, Merged: p.UsersMerged}
+	for _, d := range v.DroppedUsers {
+		d.ByName = d.ByName && !p.UsersSince.IsZero() && d.At > p.UsersSince.UnixNano()
+		offer.Dropped = append(offer.Dropped, d)
+	}
 	for _, u := range v.Users {
 		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), func(g Grant) bool { return !carries(g.Database) || excludes(g.Database) })
 		u.Sharing.Removals = slices.DeleteFunc(slices.Clone(u.Sharing.Removals), func(r AccountRemoval) bool {
@@ -62,7 +70,7 @@ func (v *View) UserOffer(p Pipe) UserOffer {
 		if u.Super {
 			u = User{Name: u.Name, Super: true, Enabled: u.Enabled, Created: u.Created, Sharing: u.Sharing}
 		}
-		hasChanged := len(u.Sharing.Removals) > 0 || u.Sharing.Password.Changed != 0
+		hasChanged := len(u.Sharing.Removals)+len(u.Sharing.Lowered) > 0 || u.Sharing.Password.Changed != 0
 		if !IsLocalAccount(u.Name) && (!u.Super || hasChanged) {
 			offer.Users = append(offer.Users, u)
 		}
@@ -86,7 +94,7 @@ func (u User) acceptsPipes() bool { return !IsLocalAccount(u.Name) && (!u.Super 
 // DroppedBy returns the account that the DROP USER of another cluster removes here, if any.
 func (v *View) DroppedBy(d DroppedUser) (User, bool) {
 	u, exists := v.User(d.Name)
-	return u, exists && u.Is(d) && u.acceptsPipes()
+	return u, exists && (u.Is(d) && u.acceptsPipes() || !u.isProtected() && v.dropsByName(d, u))
 }
 
 // A UserImport is the change that an offer makes to one account.
@@ -101,11 +109,14 @@ type UserImport struct {
 	Grants   []Grant `json:",omitempty"`
 	Disabled bool    `json:",omitzero"` // an ENABLE 0 takes effect, and ends the tokens even if User is enabled again
 
-	NewPassword bool `json:",omitzero"`
+	NewPassword bool     `json:",omitzero"`
+	Lowered     []string `json:",omitempty" level:"8"` // the settings that are turned off
 }
 
 // Restricts reports whether the change may forbid something.
-func (c UserImport) Restricts() bool { return len(c.Revoked) > 0 || c.Disabled || c.NewPassword }
+func (c UserImport) Restricts() bool {
+	return len(c.Revoked)+len(c.Lowered) > 0 || c.Disabled || c.NewPassword
+}
 
 // After returns what a REVOKE of another cluster leaves of g. That REVOKE cannot fail, so a wider grant loses
 // the privileges too. A grant on *.* loses them only if global is true.
@@ -116,22 +127,23 @@ func (g Grant) After(revoked Grant, global bool) Grant {
 	return g
 }
 
-// An Importer plans the changes for the offers of a pipe.
+// An Importer plans the changes for an offer of a pipe.
 type Importer struct {
-	View     *View
-	Account  User             // the account of the pipe at this cluster
-	Lapsed   []GrantTombstone // of the offer
-	Excluded Exclusions       // of the offer
+	View    *View
+	Account User // the account of the pipe at this cluster
+	UserOffer
 }
 
-// Plan returns the change for an offered account. changes is false if there is none. held reports that the source has a
-// later password, which this cluster does not take, so that an operator must replace the old one.
-func (im Importer) Plan(offered User) (c UserImport, changes, held bool) {
+// Plan returns the change for an offered account. changes is false if there is none. held is a statement of the source
+// that the pipe may not repeat here, so that an operator must, or "".
+func (im Importer) Plan(offered User) (c UserImport, changes bool, held string) {
 	v := im.View
 	local, exists := v.User(offered.Name)
-	independent := exists && (!local.isCopyOf(offered) || !local.acceptsPipes())
-	if independent || !exists && offered.Super || IsLocalAccount(offered.Name) || v.hasDropped(offered, exists) {
-		return UserImport{}, false, false
+	switch {
+	case IsLocalAccount(offered.Name), !exists && (offered.Super || v.hasDropped(offered, false)):
+		return c, false, ""
+	case exists && !im.joins(local, offered):
+		return im.planNamesake(local, offered)
 	}
 
 	next := local
@@ -144,21 +156,24 @@ func (im Importer) Plan(offered User) (c UserImport, changes, held bool) {
 			Sharing: Sharing{Resumable: offered.Sharing.Resumable},
 		}
 	}
-	offered.Grants = slices.DeleteFunc(slices.Clone(offered.Grants), func(g Grant) bool { return !im.admits(g.Database) })
+	offered.Grants = slices.DeleteFunc(slices.Clone(offered.Grants), func(g Grant) bool { return !im.isShared(g.Database) })
 
 	next.Sharing.Offered = true
 	next.addAliases(offered)
 	im.planRemovals(&c, &next, offered)
-	held = im.planPassword(&c, &next, offered)
+	held = im.planPassword(&c, &next, offered, !im.guardsPassword(next, offered))
 	if revoked := v.revokedFrom(offered, local); !next.Super && !slices.Contains(revoked, Grant{}) {
 		c.Grants = v.missingGrants(next, offered, revoked)
 	}
 
-	changes = !exists || c.Restricts() || len(c.Grants) > 0 || next.Enabled != local.Enabled ||
-		!reflect.DeepEqual(next.Sharing, local.Sharing)
+	return c, c.complete(local, next) || !exists, held
+}
+
+// complete sets c.User, and reports whether c changes local.
+func (c *UserImport) complete(local, next User) bool {
 	next.Grants = nil
 	c.User = next
-	return c, changes, held
+	return c.Restricts() || len(c.Grants) > 0 || next.Enabled != local.Enabled || !reflect.DeepEqual(next.Sharing, local.Sharing)
 }
 
 // hasDropped reports whether this cluster knows of the end of an offered account. exists is true if it has a
@@ -208,6 +223,17 @@ func (im Importer) planRemovals(c *UserImport, next *User, offered User) {
 		default:
 			c.Revoked = append(c.Revoked, r.Revoked)
 			next.Revoke(r.Revoked, c.Global)
+		}
+	}
+
+	for _, l := range offered.Sharing.Lowered {
+		isKnown := slices.ContainsFunc(had.Lowered, func(own Lowering) bool { return own.includes(l) })
+		if isKnown || next.Setting(l.Setting) == nil || !im.View.Level.Has(level.Eighth) {
+			continue
+		}
+		next.Sharing = next.Sharing.WithLowering(l)
+		if exists {
+			c.Lowered = append(c.Lowered, l.Setting)
 		}
 	}
 
@@ -261,30 +287,29 @@ func (u *User) Revoke(revoked Grant, global bool) {
 	u.Grants = left
 }
 
-// planPassword gives next the offered password if that is newer, and opens nothing that the source could not
-// grant anyway. It reports whether a later password is held instead.
-func (im Importer) planPassword(c *UserImport, next *User, offered User) (held bool) {
+// planPassword gives next the offered password if that is newer, and maySet is true. It returns the statement for a
+// later password that is held instead.
+func (im Importer) planPassword(c *UserImport, next *User, offered User, maySet bool) (held string) {
 	version := offered.Sharing.Password
 	isNewer := offered.hasNewerPassword(*next)
 	switch {
 	case isNewer && offered.Hash == next.Hash:
-	case isNewer && !offered.Super && !im.guardsPassword(*next, offered):
+	case isNewer && !offered.Super && maySet:
 		c.NewPassword = true
 		next.Hash, next.FastHash, next.Default = offered.Hash, offered.FastHash, offered.Default
+	case version.Changed > next.Sharing.Password.Changed && !version.Answers:
+		next.Sharing.HeldPassword = max(next.Sharing.HeldPassword, version.Changed)
+		return fmt.Sprintf("ALTER USER %s PASS '...'", sql.TableName{Name: next.Name})
 	default:
-		held = version.Changed > next.Sharing.Password.Changed && !version.Answers
-		if held {
-			next.Sharing.HeldPassword = max(next.Sharing.HeldPassword, version.Changed)
-		}
-		return held
+		return ""
 	}
 	next.Sharing.Password, next.Sharing.HeldPassword = version, 0
-	return false
+	return ""
 }
 
 // guardsPassword reports whether local is an administrator, serves a pipe, or has a grant that is not from the source.
 func (im Importer) guardsPassword(local, offered User) bool {
-	if local.Super || local.ImportUsers || local.Name == im.Account.Name {
+	if local.isProtected() {
 		return true
 	}
 
@@ -293,25 +318,20 @@ func (im Importer) guardsPassword(local, offered User) bool {
 			offered.Grants = append(slices.Clip(offered.Grants), t.Grant)
 		}
 	}
-	return slices.ContainsFunc(local.Grants, func(g Grant) bool {
-		isCreator := local.CreateDB && g.Database != "" && g == OwnerGrant(g.Database)
-		servesPipe := (g.Replicate || g.Upload) && !isCreator
-		return servesPipe || offered.missingPrivileges(g).Privileges() != 0
-	})
+	return slices.ContainsFunc(local.Grants, func(g Grant) bool { return offered.missingPrivileges(g).Privileges() != 0 })
 }
 
 // CheckOffered returns an error if an account from another cluster has records that no cluster would write.
 func (u User) CheckOffered() error {
 	s := u.Sharing
+	if len(s.Lowered) > maxLowered {
+		return fmt.Errorf("%d changes of settings, want at most %d", len(s.Lowered), maxLowered)
+	}
 	if len(s.Removals) > MaxRemovals || len(s.Aliases) > maxAliases {
 		return fmt.Errorf("%d removals and %d aliases, want at most %d and %d", len(s.Removals), len(s.Aliases), MaxRemovals, maxAliases)
 	}
 
-	newest := max(s.Password.Reset, s.Password.Changed)
-	for _, r := range s.Removals {
-		newest = max(newest, r.Stamp)
-	}
-	if newest > maxStamp {
+	if newest := s.Newest(); newest > maxStamp {
 		return fmt.Errorf("a change has the invalid time %d", newest)
 	}
 	return nil

@@ -21,6 +21,7 @@ import (
 const (
 	MaxRemovals = 256
 	maxAliases  = 8
+	maxLowered  = 64
 	maxStamp    = math.MaxInt64 - 1<<40 // leaves room for later stamps
 )
 
@@ -34,10 +35,13 @@ type Sharing struct {
 	// Invariant: a right that one of them covers was given again after it.
 	Removals []AccountRemoval `json:",omitempty"`
 	Password PasswordVersion  `json:",omitzero"`
+	// Lowered are the statements that have turned a setting off on this copy, the last one of each cluster.
+	Lowered []Lowering `json:",omitempty" level:"8"`
 
 	// The other fields describe only this cluster's copy.
 
-	// HeldPassword is PasswordVersion.Changed of a newer password that a pipe has offered, and could not set.
+	// HeldPassword is the stamp of a newer password that a pipe has offered and could not set, or of a removal that it
+	// could not make.
 	HeldPassword int64 `json:",omitzero"`
 	// Resumable is true if an AccountRemoval has disabled the account, so that an ENABLE 1 of another cluster may end that.
 	Resumable bool `json:",omitzero"`
@@ -50,6 +54,35 @@ type AccountRemoval struct {
 	Revoked Grant      `json:",omitzero"` // the scope and the privileges; zero for ENABLE 0
 	Origin  id.Cluster // the cluster that ran the statement; see History
 	Stamp   int64
+}
+
+// A Lowering records a CREATEDB 0 or a SYSINFO 0.
+type Lowering struct {
+	Setting string // CreateDBSetting or SysinfoSetting
+	Origin  id.Cluster
+	Stamp   int64
+}
+
+// The values of Lowering.Setting.
+const (
+	CreateDBSetting = "CREATEDB"
+	SysinfoSetting  = "SYSINFO"
+)
+
+func (l Lowering) includes(o Lowering) bool {
+	return l.Setting == o.Setting && l.Origin == o.Origin && l.Stamp >= o.Stamp
+}
+
+// WithLowering returns s with l in place of the statement that l includes, or else of the oldest one in a full list.
+func (s Sharing) WithLowering(l Lowering) Sharing {
+	list := append(slices.DeleteFunc(slices.Clone(s.Lowered), l.includes), l)
+	s.Lowered = list[max(0, len(list)-maxLowered):]
+	return s
+}
+
+// Setting returns the field of u that a Lowering turns off, or nil for an unknown name.
+func (u *User) Setting(name string) *bool {
+	return map[string]*bool{CreateDBSetting: &u.CreateDB, SysinfoSetting: &u.Sysinfo}[name]
 }
 
 // Disables reports whether r records an ENABLE 0.
@@ -83,13 +116,21 @@ func (s Sharing) WithRemoval(r AccountRemoval) Sharing {
 	return s
 }
 
+// Newest returns the stamp of the last change that the copy has, or zero.
+func (s Sharing) Newest() int64 {
+	newest := max(s.Password.Reset, s.Password.Changed)
+	for _, r := range s.Removals {
+		newest = max(newest, r.Stamp)
+	}
+	for _, l := range s.Lowered {
+		newest = max(newest, l.Stamp)
+	}
+	return newest
+}
+
 // NextStamp returns the stamp of a change that is made now.
 func (s Sharing) NextStamp(now time.Time) int64 {
-	newest := max(s.Password.Changed, s.HeldPassword)
-	if n := len(s.Removals); n > 0 {
-		newest = max(newest, s.Removals[n-1].Stamp)
-	}
-	return max(now.UnixNano(), newest+1)
+	return max(now.UnixNano(), s.Newest()+1, s.HeldPassword+1)
 }
 
 // A PasswordVersion orders the passwords of an account. It is zero for the first one.
@@ -113,10 +154,15 @@ type DroppedUser struct {
 	Name     string
 	Identity int64 // one of User.Identities
 	At       int64 `json:",omitzero"` // GrantTombstone.At in the cluster that ran the statement, in Unix nanoseconds
+	// ByName makes it also drop another account of that name. Each pipe that has carried it is older than the statement.
+	ByName bool `json:",omitzero" level:"8"`
 }
 
 // Key returns d without its time, which differs if two clusters drop one account.
 func (d DroppedUser) Key() DroppedUser { return DroppedUser{Name: d.Name, Identity: d.Identity} }
+
+// Repeats reports whether d adds nothing to the record o.
+func (d DroppedUser) Repeats(o DroppedUser) bool { return d == o || d.Key() == o.Key() && !d.ByName }
 
 // Identities returns the numbers that tell u from other accounts of its name. The first is its creation time, which
 // all copies keep. tnode restore --users gives an account a new one, so the copies may have several.
@@ -144,6 +190,9 @@ func (u User) Revision() string {
 	text := fmt.Appendln(nil, u.Identities(), u.Hash, u.Super, u.Enabled, u.CreateDB, u.ImportUsers, s.Password.Changed, s.HeldPassword)
 	for _, r := range s.Removals {
 		text = fmt.Appendln(text, uint64(r.Origin), r.Stamp, r.Revoked.Database)
+	}
+	for _, l := range s.Lowered {
+		text = fmt.Appendln(text, l.Setting, uint64(l.Origin), l.Stamp)
 	}
 	for _, g := range u.Grants {
 		text = fmt.Appendln(text, g.Database, g.Table, g.Read, g.Write, g.Replicate, g.Insert, g.Upload)

@@ -678,3 +678,7 @@ func editSettings(c *Config) *mnode.Settings {
 	c.Settings = func() mnode.Settings { return s }
 	return &s
 }
+
+func (h *Host) CreateDatabase(ctx context.Context, name string, o meta.Options, owner string) error {
+	return h.Exec(ctx, command.CreateDatabase{Name: name, Options: o, Owner: owner})
+}

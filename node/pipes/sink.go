@@ -102,16 +102,20 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	return resp, err
 }
 
-const heldAdvice = "database %[1]s is newer than the pipe, and the sink has its own database of that name. " +
-	"To merge them, run at the source: tnode pipe start -i %[2]s %[1]s. " +
-	"The source's accounts can then change and drop the sink's tables. " +
-	"To keep them apart, run at the source: ALTER DATABASE %[1]s REPLICATE 0. See tnode help reference/pipes#a-database-of-the-sink"
+// OwnDatabaseRefusal returns the refusal of a pipe into a database that does not belong with its source.
+func OwnDatabaseRefusal(pipe, database string) error {
+	const advice = "the sink has its own database %[1]s, whose rows the pipe would overwrite. " +
+		"To merge the two, run at the source: tnode pipe start -i %[2]s --merge %[1]s. " +
+		"The source's accounts can then change and drop the sink's tables. " +
+		"To keep them apart, run at the source: ALTER DATABASE %[1]s REPLICATE 0. " +
+		"See tnode help reference/pipes#a-database-of-the-sink"
+	return &replication.Failure{Cause: replication.Refused, Text: fmt.Sprintf(advice, sql.TableName{Name: database}, pipe)}
+}
 
 // settleNew handles the sink's verdict on a database that is new to the pipe. It returns a refusal if the database is held.
 func (s streamSink) settleNew(ctx context.Context, db meta.Database, held bool) error {
 	if held {
-		text := fmt.Sprintf(heldAdvice, sql.TableName{Name: db.Name}, s.pipe.Name)
-		return &replication.Failure{Cause: replication.Refused, Text: text}
+		return OwnDatabaseRefusal(s.pipe.Name, db.Name)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)

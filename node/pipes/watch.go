@@ -91,7 +91,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 		}
 		switch stats := s.mergedStats(p); {
 		case stats.HeldPassword:
-			add(alarm.PipeInterrupted, stats.Users, "set that account's password at the sink with ALTER USER")
+			add(alarm.PipeInterrupted, stats.Users, "run that statement at the sink; a new password there also ends this alarm")
 		case stats.Users != "":
 			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+stats.Users,
 				"if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))

@@ -138,21 +138,9 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Pipes.
 	case *sql.CreatePipe:
-		c, err := pipeChange(q.Source, q.Sink)
-		if err != nil {
-			return err
-		}
-		c.All = len(c.Databases) == 0
-		noRemovals := q.Source.Removals != nil && !*q.Source.Removals
-		return e.execEverywhere(ctx, command.CreatePipe{
-			Name:       q.Name,
-			Lenient:    q.IfNotExists,
-			Change:     c,
-			Suffix:     q.Sink.Suffix,
-			NoRemovals: noRemovals,
-		})
+		return e.createPipe(ctx, q)
 	case *sql.AlterPipe:
-		c, err := pipeChange(q.Source, q.Sink)
+		c, err := e.pipeChange(q.Source, q.Sink)
 		if err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -43,17 +44,39 @@ func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
 }
 
 // pipeChange converts the options of CREATE PIPE or ALTER PIPE for the mnode.
-func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, error) {
+func (e *Engine) pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, error) {
 	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
 		return command.PipeChange{}, &sql.Error{
 			Code: errcode.Invalid,
 			Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name",
 		}
 	}
+	isOn := func(option *bool) bool { return option != nil && *option }
 	return command.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
 		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA, Merge: sink.Merge, Interval: sink.Interval,
+		MergeUsers: isOn(source.Users) && isOn(sink.Merge) && e.cluster.View().Level.Has(level.Eighth),
 	}, nil
+}
+
+// createPipe runs CREATE PIPE. The present databases need the sink's consent, unless the statement merges them.
+func (e *Engine) createPipe(ctx context.Context, q *sql.CreatePipe) error {
+	change, err := e.pipeChange(q.Source, q.Sink)
+	if err != nil {
+		return err
+	}
+	change.All = len(change.Databases) == 0
+	c := command.CreatePipe{
+		Name: q.Name, Lenient: q.IfNotExists, Change: change, Suffix: q.Sink.Suffix,
+		NoRemovals: q.Source.Removals != nil && !*q.Source.Removals,
+	}
+	merges, selection := change.Merge != nil && *change.Merge, meta.Pipe{All: change.All, Databases: change.Databases}
+	for _, db := range e.cluster.View().Databases {
+		if !merges && selection.Selects(db.Name) {
+			c.NewDatabases = append(c.NewDatabases, db.Name)
+		}
+	}
+	return e.execEverywhere(ctx, c)
 }
 
 // skipPipeTask runs SKIP PIPE, which unblocks a stream by omitting a task: a range of log entries.

@@ -36,7 +36,6 @@ func TestOnlyAnAbandonedAccountIsToBeDropped(t *testing.T) {
 		const advice, password = "Remove it there with: ", "chosen by the operator"
 		source, sink := testsite.StartTwo(t)
 		source.Create(t, "d", "VGROUPS 1")
-		sink.Create(t, "d", "VGROUPS 1")
 		root := client.DefaultConfig()
 		start(t, source, sink, root.User, root.Password)
 		generated := sink.Show(t, "SHOW USERS").Want(t, 1, "name=pipe_.*").Cell("name")

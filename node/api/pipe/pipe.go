@@ -16,6 +16,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -38,7 +39,6 @@ import (
 type Host interface {
 	replication.Host
 	Refresh(ctx context.Context) (*meta.View, error)
-	CreateDatabase(ctx context.Context, name string, o meta.Options, owner string) error
 	Exec(ctx context.Context, c command.Command) error
 	// URLs returns the value for HandshakeResponse.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
@@ -214,7 +214,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 		return nil, err
 	}
 	switch err := h.admitSource(ctx, s, req, resp); {
-	case errors.Is(err, errOwnTables):
+	case errors.Is(err, errOwnDatabase):
 		return replication.HandshakeResponse{Cluster: resp.Cluster, Hosts: h.host.URLs(), Held: true}, nil
 	case err != nil:
 		return nil, err
@@ -326,8 +326,9 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	}
 	if slices.Contains(view.DroppedNames, name) {
 		h.host.RecordHandshake(s.User, *req) // so that tnode restore can see the waiting stream
-		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; "+
-			"otherwise run ALTER DATABASE %s REPLICATE 0 at the source", name, req.SourceDatabase())
+		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP it at the sink, "+
+			"or CREATE it there and run tnode pipe start -i %s --merge %s at the source; "+
+			"otherwise run ALTER DATABASE %[3]s REPLICATE 0 at the source", name, req.Pipe, req.SourceDatabase())
 	}
 
 	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
@@ -351,11 +352,14 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 		o.KeepMinutes = max(o.KeepMinutes, meta.DefaultOptions().KeepMinutes)
 	}
 
-	owner := s.User
-	if account.MayReplicate(name) { // ownership would grant more rights than the account needs
-		owner = ""
+	create := command.CreateDatabase{Name: name, Options: o}
+	if !account.MayReplicate(name) { // otherwise ownership would grant more rights than the account needs
+		create.Owner = s.User
 	}
-	switch err = h.host.CreateDatabase(ctx, name, o, owner); {
+	if view.Level.Has(level.Eighth) {
+		create.Sources = lineage(*req)
+	}
+	switch err = h.host.Exec(ctx, create); {
 	case err == nil:
 		h.rights.AuditChange(s, "pipe: create database with "+o.String(), name)
 	case errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}),

@@ -52,11 +52,6 @@ func (*fakeSink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]b
 	return nil, &outcome.NoMasterError{Group: g}
 }
 
-func (s *fakeSink) CreateDatabase(_ context.Context, _ string, o meta.Options, _ string) error {
-	s.created = append(s.created, o)
-	return nil
-}
-
 func (*fakeSink) AuditChange(access.Session, string, ...string)             {}
 func (*fakeSink) AdmitPipe(context.Context, access.Session) (func(), error) { return func() {}, nil }
 func (*fakeSink) AdmitList(context.Context, access.Session) (func(), error) { return func() {}, nil }
@@ -278,6 +273,9 @@ func TestRestoredAdviceForAHub(t *testing.T) {
 }
 
 func (s *fakeSink) Exec(_ context.Context, c command.Command) error {
+	if c, ok := c.(command.CreateDatabase); ok {
+		s.created = append(s.created, c.Options)
+	}
 	if c, ok := c.(command.InheritRestoreMark); ok {
 		s.view.Databases[0].RestoreMark = meta.RestoreMark{Restored: true, RestoreID: c.RestoreID}
 	}

@@ -18,8 +18,17 @@ import (
 
 // This file serves the request with which a source offers its accounts. meta.Importer decides what changes.
 
-const heldPasswordAdvice = "user %s has a new password at the source, but the old one still works at the sink, " +
-	"where a pipe may not set it. Run at the sink: ALTER USER %[1]s PASS '...'. See tnode help reference/pipes#copied-accounts"
+const heldAdvice = "user %s has lost access or has a new password at the source, but a pipe may not change it at the sink. " +
+	"Run at the sink: %s. See tnode help reference/pipes#copied-accounts"
+
+// heldNotice returns the refusal that names a statement for the sink's operator, or nil if statement is empty.
+func heldNotice(user, statement string) error {
+	if statement == "" {
+		return nil
+	}
+	text := fmt.Sprintf(heldAdvice, sql.TableName{Name: user}, statement)
+	return &replication.Failure{Cause: replication.Refused, Text: text, HeldPassword: true}
+}
 
 // importUsers merges the accounts of a source into those of this cluster, and returns how many have changed.
 // An account that fails does not keep the removals of the others from taking effect.
@@ -45,6 +54,9 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 	// The drops come first, because the offer may have a new account with the name of a dropped one.
 	changed, failure := h.importDrops(ctx, s, offer.Dropped)
 	var notice error
+	for _, d := range offer.Dropped {
+		notice = cmp.Or(notice, heldNotice(d.Name, h.host.View().HeldDrop(d)))
+	}
 	for _, offered := range offer.Users {
 		if err := ctx.Err(); err != nil {
 			return nil, cmp.Or(failure, err)
@@ -56,11 +68,8 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 
 		view := h.host.View()
 		account, _ := view.User(s.User)
-		plan, changes, held := meta.Importer{View: view, Account: account, Lapsed: offer.Lapsed, Excluded: offer.Excluded}.Plan(offered)
-		if held && notice == nil {
-			text := fmt.Sprintf(heldPasswordAdvice, sql.TableName{Name: offered.Name})
-			notice = &replication.Failure{Cause: replication.Refused, Text: text, HeldPassword: true}
-		}
+		plan, changes, held := meta.Importer{View: view, Account: account, UserOffer: offer.UserOffer}.Plan(offered)
+		notice = cmp.Or(notice, heldNotice(offered.Name, held))
 		if !changes {
 			continue
 		}
@@ -115,6 +124,9 @@ func describeImport(before *meta.View, plan meta.UserImport) string {
 	}
 	if existed && plan.User.Enabled && (plan.Disabled || !was.Enabled) {
 		actions = append(actions, "enable user")
+	}
+	for _, setting := range plan.Lowered {
+		actions = append(actions, "set "+setting+" 0")
 	}
 	if plan.NewPassword {
 		actions = append(actions, "set password")

@@ -161,14 +161,14 @@ func (s *Service) Restore(ctx context.Context, r Records) error {
 			return fmt.Errorf("restore READONLY of %s: %w", name, err)
 		}
 	}
+	if drops := command.PlanDrops(v, r.DroppedUsers); len(drops.Dropped) > 0 { // before the accounts, which may reuse the names
+		if err := s.exec(ctx, drops); err != nil {
+			return fmt.Errorf("restore the list of dropped users: %w", err)
+		}
+	}
 	for _, u := range r.Users {
 		if err := s.exec(ctx, userCommand(v, u), errcode.UserExists); err != nil {
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
-		}
-	}
-	if drops := command.PlanDrops(v, r.DroppedUsers); len(drops.Dropped) > 0 {
-		if err := s.exec(ctx, drops); err != nil {
-			return fmt.Errorf("restore the list of dropped users: %w", err)
 		}
 	}
 	for _, p := range r.Pipes {

@@ -38,7 +38,7 @@ func TestRemovedAccessEndsAtTheSink(t *testing.T) {
 		for _, name := range []string{"anna", "ben", "carl", "dora", "eve", "own", "zoe"} {
 			a.Run(t, "CREATE USER "+name+" PASS '"+oldPassword+"'", "GRANT ALL ON plant.* TO "+name)
 		}
-		must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "p", Users: true}))
+		a.Run(t, "CREATE PIPE p WITH SOURCE ('source.users'='true') WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 		b.AwaitRows(t, "SELECT v FROM plant.t", "v=1")
 		a.Run(t, "START PIPE p") // repeats the offer at once
 		for _, name := range []string{"anna", "ben", "carl", "dora", "eve", "zoe"} {
@@ -51,8 +51,8 @@ func TestRemovedAccessEndsAtTheSink(t *testing.T) {
 		}
 
 		a.Run(t, "STOP PIPE p", "DROP USER anna", "REVOKE ALL ON plant.* FROM ben", "ALTER USER carl PASS '"+newPassword+"'",
-			"ALTER USER dora ENABLE 0", "ALTER USER eve PASS '"+newPassword+"'", "DROP USER own", "START PIPE p")
-		a.AwaitRows(t, "SHOW PIPES", "note=.*eve has a new password at the source.*ALTER USER eve PASS.*")
+			"ALTER USER dora ENABLE 0", "ALTER USER eve PASS '"+newPassword+"'", "START PIPE p")
+		a.AwaitRows(t, "SHOW PIPES", "note=.*eve has lost access or has a new password at the source.*ALTER USER eve PASS.*")
 		a.Show(t, "SHOW PIPES").Want(t, 0, "note=.*users are not copied.*")
 		for _, name := range []string{"anna", "ben", "carl", "dora"} {
 			if reads(name, oldPassword) {
@@ -95,7 +95,7 @@ func TestPipeTakesNoDatabaseOfTheSink(t *testing.T) {
 		}
 		awaitHeld := func(database string) {
 			t.Helper()
-			a.AwaitRows(t, showStreams, "db_name="+database, "note=.*tnode pipe start -i p "+database+".*")
+			a.AwaitRows(t, showStreams, "db_name="+database, "note=.*tnode pipe start -i p --merge "+database+".*")
 		}
 
 		asDev("CREATE DATABASE payroll VGROUPS 2", "CREATE TABLE payroll.t (ts TIMESTAMP, v INT)", "DROP TABLE payroll.t",
@@ -104,6 +104,12 @@ func TestPipeTakesNoDatabaseOfTheSink(t *testing.T) {
 			"ALTER DATABASE stock REPLICATE 1")
 		awaitHeld("payroll")
 		awaitHeld("stock")
+		awaitHeld("prepared") // the sink may add tables later
+		merge := func(database string) {
+			t.Helper()
+			must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "p", Databases: []string{database}, Merge: true}))
+		}
+		merge("prepared")
 		b.AwaitRows(t, "SELECT v FROM prepared.t", "v=3")
 		a.Run(t, "START PIPE p")
 		programs.Await(t, "dev reads its database at the sink", func() bool { return runsAs(t, b, "dev", oldPassword, "SELECT * FROM prepared.t") })
@@ -134,35 +140,20 @@ func TestPipeTakesNoDatabaseOfTheSink(t *testing.T) {
 		})
 		step(t, "the operator merges one database", func(t *testing.T) {
 			a.Run(t, "CREATE TABLE stock.more (ts TIMESTAMP, v INT)", "INSERT INTO stock.more VALUES (NOW, 8)", "GRANT READ ON stock.* TO dev")
-			must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "p", Databases: []string{"stock"}}))
+			err := tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "p", Databases: []string{"stock"}, Wait: true})
+			if !strings.Contains(fmt.Sprint(err), "--merge stock") {
+				t.Fatalf("naming the database: got %v, want a refusal", err)
+			}
+			merge("stock")
 			b.AwaitRows(t, "SELECT v FROM stock.more", "v=8")
 			a.Run(t, "START PIPE p")
 			b.AwaitRows(t, "SHOW GRANTS", "user_name=dev", "db_name=stock")
 			awaitHeld("payroll")
 		})
-		step(t, "a table in the trash holds its database back until it is purged", func(t *testing.T) {
-			createWithRow(t, b, "bonus", 1)
-			b.Run(t, "DROP TABLE bonus.t")
-			createWithRow(t, a, "bonus", 2)
-			awaitHeld("bonus")
-			b.Run(t, "PURGE TABLE bonus.t")
-			a.Run(t, "START PIPE p")
-			b.AwaitRows(t, "SELECT v FROM bonus.t", "v=2")
-		})
-		step(t, "a database that is created again joins only its own copy", func(t *testing.T) {
-			a.Run(t, "DROP DATABASE plant", "DROP DATABASE stock")
+		step(t, "a database that is created again joins the one that the pipe has fed", func(t *testing.T) {
+			a.Run(t, "DROP DATABASE plant")
 			createWithRow(t, a, "plant", 2)
-			createWithRow(t, a, "stock", 9)
 			b.AwaitRows(t, "SELECT v FROM plant.t", "v=2")
-			awaitHeld("stock")
-		})
-		step(t, "a REVOKE ends the grant that was copied before its database was held back", func(t *testing.T) {
-			readsStock := func() bool { return runsAs(t, b, "dev", oldPassword, "SELECT * FROM stock.t") }
-			if !readsStock() {
-				t.Fatal("the grant on the merged database was not copied")
-			}
-			a.Run(t, "GRANT READ ON stock.* TO dev", "REVOKE READ ON stock.* FROM dev", "START PIPE p")
-			programs.Await(t, "dev cannot read stock at the sink", func() bool { return !readsStock() })
 		})
 	})
 }

@@ -22,11 +22,11 @@ func TestMergeHoldsBackEarlierRemoval(t *testing.T) {
 				s.Run(t, "CREATE TABLE "+table+" (ts TIMESTAMP, v INT)", fmt.Sprintf("INSERT INTO %s VALUES (NOW - %dd, %d)", table, v, v+1))
 			}
 		}
-		source.AwaitRows(t, "SHOW PIPES", "note=.*is newer than the pipe.*")
+		source.AwaitRows(t, "SHOW PIPES", "note=.*has its own database.*")
 		source.Run(t, "DELETE FROM pay.emptied", "DROP TABLE pay.gone")
 		time.Sleep(5 * time.Millisecond) // the time of a statement is exact to a millisecond
 
-		source.Run(t, "ALTER PIPE p ADD DATABASE pay")
+		source.Run(t, "ALTER PIPE p ADD DATABASE pay MODIFY SINK ('sink.merge'='true')")
 		sink.AwaitRows(t, "SELECT SUM(v) AS total FROM pay.other", "total=3")
 		for _, table := range []string{"pay.emptied", "pay.gone"} {
 			sink.Show(t, "SELECT SUM(v) AS total FROM "+table).Want(t, 1, "total=1")
@@ -83,11 +83,11 @@ func TestNewPipeHoldsBackEarlierRemoval(t *testing.T) {
 			run(sink, i, create+c.create+"; INSERT INTO DB.t (ts, v) VALUES (NOW - 100d, 1) (NOW - 1d, 2)")
 
 			// Every second pipe is older than the removal, but gets the database only afterwards.
-			pipe := "CREATE PIPE DB WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.node-urls'='" + sink.HTTP + "')"
+			pipe := "CREATE PIPE DB WITH SOURCE ('source.databases'='%s') WITH SINK ('sink.merge'='true', 'sink.node-urls'='" + sink.HTTP + "')"
 			join := fmt.Sprintf(pipe, "DB")
 			if i%2 == 1 {
 				run(source, i, fmt.Sprintf(pipe, "none"))
-				join = "ALTER PIPE DB ADD DATABASE DB"
+				join = "ALTER PIPE DB ADD DATABASE DB MODIFY SINK ('sink.merge'='true')"
 			}
 			run(source, i, create+"INSERT INTO DB.other VALUES (NOW, 1);"+c.create+"; INSERT INTO DB.t (ts, v) VALUES (NOW, 4);"+c.remove)
 			time.Sleep(5 * time.Millisecond) // the time of a statement is exact to a millisecond

@@ -20,7 +20,7 @@ func TestMirror(t *testing.T) {
 	b.Create(t, "plant", "VGROUPS 3")
 	step(t, "a statement for each direction", func(t *testing.T) {
 		sink := func(s *site) string {
-			return " with sink ('sink'='iotdb-thrift-sink', 'sink.ip'='localhost', 'sink.port'='" + strings.Split(s.HTTP, ":")[1] + "')"
+			return " with sink ('sink'='iotdb-thrift-sink', 'sink.merge'='true', 'sink.ip'='localhost', 'sink.port'='" + strings.Split(s.HTTP, ":")[1] + "')"
 		}
 		a.Run(t, "create pipe AB with source ('source.forwarding-pipe-requests'='false')"+sink(b))
 		// An initial sync requests a resync of the pipes into its cluster. One of ba would skip the echo that is counted below.

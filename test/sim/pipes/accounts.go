@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -35,6 +36,7 @@ type accountCluster struct {
 	view     *meta.View
 	skew     time.Duration
 	received statementSet
+	pipe     meta.Pipe // the settings of its pipes
 }
 
 // An offerInTransit is a request of a pipe, with the statements that its source had received.
@@ -52,14 +54,19 @@ type accountRun struct {
 	transit    []offerInTransit
 	statements []*accountStatement
 	trace      strings.Builder
+	byName     bool // the pipes act by name, and namesakes.go has the oracle
 }
 
 // accountFailure is the panic that ends a run.
 type accountFailure string
 
 // runAccounts runs one seed. The error has the trace.
-func runAccounts(seed uint64) (err error) {
-	r := &accountRun{Rand: rand.New(rand.NewPCG(seed, 1)), now: epoch, clusters: map[byte]*accountCluster{}}
+func runAccounts(seed uint64) error {
+	return errors.Join(runAccountsWith(seed, false), runAccountsWith(seed, true))
+}
+
+func runAccountsWith(seed uint64, byName bool) (err error) {
+	r := &accountRun{byName: byName, Rand: rand.New(rand.NewPCG(seed, 1)), now: epoch, clusters: map[byte]*accountCluster{}}
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
@@ -76,6 +83,10 @@ func runAccounts(seed uint64) (err error) {
 			r.addCluster(name)
 		}
 	}
+	if byName {
+		r.runNamesakes()
+		return nil
+	}
 	for range 80 {
 		r.step()
 	}
@@ -91,7 +102,10 @@ func (r *accountRun) failf(format string, args ...any) {
 
 func (r *accountRun) addCluster(name byte) {
 	skews := []time.Duration{0, 0, -time.Hour, time.Hour, 365 * 24 * time.Hour}
-	c := &accountCluster{name: string(name), skew: skews[r.IntN(len(skews))], received: statementSet{}}
+	if r.byName {
+		skews = skews[:4]
+	}
+	c := &accountCluster{name: string(name), skew: skews[r.IntN(len(skews))], received: statementSet{}, pipe: meta.Pipe{All: true}}
 	c.view = &meta.View{
 		Level: level.Newest, Cluster: meta.Cluster{ID: id.Cluster(name)},
 		Users:     []meta.User{{Name: meta.Root, Super: true}},
@@ -126,6 +140,8 @@ func (r *accountRun) randomStatement(c *accountCluster, name string) {
 	u, exists := c.view.User(name)
 	g := accountScopes[r.IntN(len(accountScopes))].With([]sql.Privilege{sql.Read, sql.Write, sql.All}[r.IntN(3)])
 	switch n := r.IntN(20); {
+	case !exists && n < 3 && r.byName:
+		r.restore(c, name)
 	case !exists && n < 8:
 		r.run(c, name, command.CreateUser{Name: name, Hash: r.newHash()})
 	case n < 1:
@@ -166,7 +182,7 @@ func (r *accountRun) run(c *accountCluster, name string, cmd command.Command) {
 
 func (r *accountRun) offer(pipe string) offerInTransit {
 	source := r.clusters[pipe[0]]
-	return offerInTransit{pipe, must(json.Marshal(source.view.UserOffer(meta.Pipe{All: true}))), maps.Clone(source.received)}
+	return offerInTransit{pipe, must(json.Marshal(source.view.UserOffer(source.pipe))), maps.Clone(source.received)}
 }
 
 // deliver imports an offer as node/api/pipe does. It reports whether the sink has changed.
@@ -182,13 +198,15 @@ func (r *accountRun) deliver(o offerInTransit) (changed bool) {
 	}
 	for _, offered := range offer.Users {
 		check(offered.CheckOffered())
-		importer := meta.Importer{View: sink.view, Account: meta.User{Super: true}, Lapsed: offer.Lapsed, Excluded: offer.Excluded}
+		importer := meta.Importer{View: sink.view, Account: meta.User{Super: true}, UserOffer: offer}
 		if plan, changes, _ := importer.Plan(offered); changes {
 			check(r.apply(sink, command.ImportUser{UserImport: plan}))
 		}
 	}
 
-	r.checkDelivery(sink, before, offer, o.received)
+	if !r.byName {
+		r.checkDelivery(sink, before, offer, o.received)
+	}
 	return sink.view != before
 }
 
