@@ -3,16 +3,16 @@ package pipe
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file lets tnode pipe start fail for an account or a database whose name both clusters have, unless --merge joins
-// the two. It keeps no state, and needs a login to the sink.
+// the two. It keeps no state.
 
 const (
 	// verdictTimeout is how long the command waits for the sink to accept or refuse a database.
@@ -23,7 +23,7 @@ const (
 // checkNamesakes returns an error if p would begin to remove access from accounts that the sink has created itself.
 func (t *Tool) checkNamesakes(ctx context.Context, p pipe, opts StartOptions) error {
 	sink := t.openedSink(p)
-	if !opts.Users || opts.Merge || p.copiesUsers || sink == nil {
+	if !opts.Users || sink == nil {
 		return nil
 	}
 	ours, err := p.source.query(ctx, "SHOW USERS")
@@ -47,7 +47,13 @@ func (t *Tool) checkNamesakes(ctx context.Context, p pipe, opts StartOptions) er
 			names = append(names, u["name"])
 		}
 	}
-	if len(names) == 0 {
+	isOld := func(c *cluster) bool { return c.id != "" && !c.level.Has(level.Eighth) }
+	switch {
+	case len(names) > 0 && (isOld(p.source) || isOld(sink)):
+		fmt.Fprintf(t.Log, "Until both clusters are upgraded, no removal reaches these accounts, which each has created: %s\n",
+			printable.List(names, maxListedUsers))
+		return nil
+	case len(names) == 0 || opts.Merge || p.copiesUsers:
 		return nil
 	}
 	return fmt.Errorf("nothing was changed: %s and %s have each created these accounts: %s. With --users, a name is one account. "+
@@ -56,15 +62,16 @@ func (t *Tool) checkNamesakes(ctx context.Context, p pipe, opts StartOptions) er
 		p.source.name, sink.name, printable.List(names, maxListedUsers))
 }
 
-// sharedDatabases returns the databases of the sink that it may refuse as its own.
+// sharedDatabases returns the databases that the sink may refuse as its own.
 func (t *Tool) sharedDatabases(ctx context.Context, p pipe, opts StartOptions) ([]string, error) {
-	sink := t.openedSink(p)
-	if sink == nil || t.Both || opts.Merge || p.noRemovals {
+	switch sink := t.openedSink(p); {
+	case t.Both || opts.Merge || p.noRemovals:
 		return nil, nil
+	case sink == nil || len(opts.Databases) > 0:
+		return opts.Databases, nil
+	default:
+		return sink.queryNames(ctx, "SHOW DATABASES")
 	}
-	names, err := sink.queryNames(ctx, "SHOW DATABASES")
-	isOmitted := func(name string) bool { return len(opts.Databases) > 0 && !slices.Contains(opts.Databases, name) }
-	return slices.DeleteFunc(names, isOmitted), err
 }
 
 // awaitVerdict returns an error if the sink refuses one of the databases from the start. The sink alone knows which
@@ -80,7 +87,7 @@ func awaitVerdict(ctx context.Context, p pipe, databases []string) error {
 			switch r := f.worst(); {
 			case f.neverAccepted() && r.count("refusals") >= maxRefusals:
 				return f.keptError()
-			case f.neverAccepted(), f.sum("current") == 0 && r["status"] != paused:
+			case f.neverAccepted(), !f.hasBegun() && r["status"] != paused && r["status"] != interrupted:
 				databases = append(databases, f.database)
 			}
 		}

@@ -85,9 +85,10 @@ func (f databaseStreams) delivers() bool {
 }
 
 // neverAccepted reports whether the sink has refused the database from the start, as it does if it has its own of that name.
-func (f databaseStreams) neverAccepted() bool {
-	hasBegun := func(r record) bool { return r.count("current") > 0 || r["resync_percent"] != "" }
-	return f.sum("refusals") > 0 && !slices.ContainsFunc(f.streams, hasBegun)
+func (f databaseStreams) neverAccepted() bool { return f.sum("refusals") > 0 && !f.hasBegun() }
+
+func (f databaseStreams) hasBegun() bool {
+	return slices.ContainsFunc(f.streams, func(r record) bool { return r.count("current") > 0 || r["resync_percent"] != "" })
 }
 
 func (f databaseStreams) sum(column string) (n int) {

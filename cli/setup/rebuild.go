@@ -301,7 +301,8 @@ func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State, withheld [
 	case len(withheld) > 0:
 		fmt.Fprintf(w, "The accounts, settings and alerts are restored. The backup is not from the schedule's directory, "+
 			"so this may be a rehearsal.\nIf this is the real site, run:\n  %s\n"+
-			"Otherwise, tnode alerts remove keeps its alarms from the real recipients.\n", strings.Join(withheld, "\n  "))
+			"If it is a rehearsal, remove its alerts and start none of its pipes: they reach the real recipients and sinks.\n",
+			strings.Join(withheld, "\n  "))
 	case s.Settings[conf.BackupSchedule] == "":
 		fmt.Fprintln(w, "The accounts, settings and alerts are restored. The backup has no schedule: run tnode backup schedule DIR.")
 	default:

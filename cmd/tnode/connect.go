@@ -50,7 +50,7 @@ func hostFlags() []cli.Flag {
 		&cli.BoolFlag{
 			Name:    "password",
 			Aliases: []string{"p"},
-			Usage:   "prompt for the password; otherwise the initial password of a new cluster is tried",
+			Usage:   "prompt for the password; otherwise TDengine's default is tried",
 		},
 		&cli.StringFlag{Name: "password-file", Usage: "`FILE` whose first line is the password"},
 	}

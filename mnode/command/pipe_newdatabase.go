@@ -8,11 +8,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file maintains Database.NewTo. Unless an operator has merged a database, a pipe asks its sink first
+// This file maintains Database.NewTo and MergeTo. Unless an operator has merged a database, a pipe asks its sink first
 // (node/api/pipe/sources.go), and sends no grants on the database until then.
 //
 //	the pipe and the database meet ──▶ new to the pipe ──▶ AcceptDatabase: the sink's database is related
-//	                                          └──────────▶ AlterPipe: an operator merges it
+//	                                          └──────────▶ an operator merges it ──▶ AcceptDatabase
+//
+// A merge is thus used once, and covers no database that the sink creates afterwards.
 
 // newTo returns the NewTo of a database that gets a name now.
 func newTo(v *meta.View, name string) (pipes []uint64) {
@@ -47,32 +49,55 @@ func (c AcceptDatabase) accept(v *meta.View) meta.Result {
 		if !db.Created.Equal(c.Created) {
 			return
 		}
-		var left []uint64
-		for _, number := range db.NewTo {
-			if number != c.Pipe {
-				left = append(left, number)
-			}
-		}
-		db.NewTo = left
+		db.NewTo, db.MergeTo = withoutPipe(db.NewTo, c.Pipe), withoutPipe(db.MergeTo, c.Pipe)
 	})
 }
 
-// mergeNewDatabases handles 'sink.merge' in c. It accepts the databases that c names, or else all present ones. The option
-// stays on the pipe, but covers no other database.
+func withoutPipe(numbers []uint64, pipe uint64) (left []uint64) {
+	for _, number := range numbers {
+		if number != pipe {
+			left = append(left, number)
+		}
+	}
+	return left
+}
+
+// spendMerge turns p.Merge into a merge of each present database that p selects and covers reports.
+func spendMerge(v *meta.View, p *meta.Pipe, covers func(meta.Database) bool) {
+	if !p.Merge || !v.Level.Has(level.Eighth) {
+		return
+	}
+	p.Merge = false
+	for i, db := range v.Databases {
+		if p.Selects(db.Name) && !db.IsNewTo(*p) && covers(db) {
+			v.Databases[i].MergeTo = append(withoutPipe(db.MergeTo, p.Number), p.Number)
+		}
+	}
+}
+
+func everyDatabase(meta.Database) bool { return true }
+
+// mergeNewDatabases handles 'sink.merge' in c. It covers the databases that c names, or else all replicated ones.
 func (c AlterPipe) mergeNewDatabases(v *meta.View, now time.Time) {
 	i, _ := v.PipeIndex(c.Name)
 	p := &v.Pipes[i]
 	merges := c.Change.Merge != nil && *c.Change.Merge
-	for _, db := range v.Databases {
+	covers := func(db meta.Database) bool {
 		named := slices.Contains(c.Change.Databases, db.Name)
-		accepts := merges && (named || len(c.Change.Databases) == 0)
 		if !v.Level.Has(level.Eighth) {
-			accepts = merges || named
+			return merges || named
 		}
-		if db.IsNewTo(*p) && accepts {
+		return merges && (named || len(c.Change.Databases) == 0 && !db.NoReplicate)
+	}
+	for _, db := range v.Databases {
+		if db.IsNewTo(*p) && covers(db) {
 			AcceptDatabase{db.Name, db.Created, p.Number}.accept(v)
 			p.Join(db.Name, now)
 			p.Starts++ // a refused stream would wait for a minute
 		}
 	}
+	if merges && v.Level.Has(level.Eighth) {
+		p.Starts++
+	}
+	spendMerge(v, p, covers)
 }

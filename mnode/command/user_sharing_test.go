@@ -50,6 +50,7 @@ func sharedAccount(t *testing.T, l level.Level) (source, sink *pipeFixture) {
 		c.Level, c.Cluster.ID = l, id.Cluster(i+1)
 		c.acceptAll()
 	}
+	sink.mustApply(AddSources{Database: "a", Clusters: []id.Cluster{1}})
 	source.mustApply(CreateUser{Name: "u", Hash: hashOf("A")}, GrantRights{"u", readA})
 	if l.Has(level.Seventh) {
 		source.sendUsers(sink, asRoot)
@@ -124,7 +125,7 @@ func TestWhatAPipeChangesInAnAccount(t *testing.T) {
 func TestRevokeAfterReplicate0ReachesOnlyTheCopy(t *testing.T) {
 	for feeder, want := range map[id.Cluster]string{1: "A ", 3: "A a.*:r"} {
 		source, sink := sharedAccount(t, level.Newest)
-		sink.mustApply(AddSources{Database: "a", Clusters: []id.Cluster{feeder}})
+		mutableDatabase(sink.View, "a").Sources = []id.Cluster{feeder}
 		source.mustApply(SetReplicate{Database: "a"}, RevokeRights{"u", readA}, GrantRights{"u", meta.Grant{Database: "a", Write: true}})
 		if source.sendUsers(sink, asRoot); sink.accessText() != want {
 			t.Errorf("cluster %d has fed the database: got %q, want %q", feeder, sink.accessText(), want)
@@ -263,5 +264,27 @@ func TestEvictedRevokeStaysInEffect(t *testing.T) {
 	u, _ := a.User("u")
 	if len(u.Sharing.Removals) != meta.MaxRemovals || a.grantsText() != "" || !reflect.DeepEqual(exchange(), settled) {
 		t.Errorf("got %d removals and the grants %q, or the offers keep changing them", len(u.Sharing.Removals), a.grantsText())
+	}
+}
+
+func TestOnlyALaterDropActsByName(t *testing.T) {
+	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
+	for name, c := range map[string]struct {
+		upgraded, droppedHere, created int64
+		want                           bool
+	}{
+		"a namesake":                       {0, 0, 10, true},
+		"one that is newer than the drop":  {0, 0, 30, true},
+		"a drop from before the upgrade":   {25, 0, 10, false},
+		"one that replaces a dropped name": {0, 28, 30, false},
+		"one that was restored earlier":    {0, 5, 10, true},
+	} {
+		v := &meta.View{NamesakesSince: at(c.upgraded), Users: []meta.User{{Name: "ann", Created: at(c.created)}}}
+		if c.droppedHere != 0 {
+			v.DroppedUsers = []meta.DroppedUser{{Name: "ann", Identity: 2, At: at(c.droppedHere).UnixNano()}}
+		}
+		if _, got := v.DroppedBy(meta.DroppedUser{Name: "ann", Identity: 1, At: at(20).UnixNano(), ByName: true}); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }

@@ -52,7 +52,7 @@ func (v *View) UserOffer(p Pipe) UserOffer {
 		return db.NoReplicate || db.IsNewTo(p)
 	}
 
-	offer := UserOffer{Since: p.UsersSince, Merged: p.UsersMerged}
+	offer := UserOffer{Excluded: Exclusions{Source: v.Cluster.ID}, Since: p.UsersSince, Merged: p.UsersMerged}
 	for _, d := range v.DroppedUsers {
 		d.ByName = d.ByName && !p.UsersSince.IsZero() && d.At > p.UsersSince.UnixNano()
 		offer.Dropped = append(offer.Dropped, d)
@@ -64,7 +64,7 @@ func (v *View) UserOffer(p Pipe) UserOffer {
 		})
 		for _, r := range u.Sharing.Removals {
 			if name := r.Revoked.Database; excludes(name) && !slices.Contains(offer.Excluded.Databases, name) {
-				offer.Excluded = Exclusions{v.Cluster.ID, append(offer.Excluded.Databases, name)}
+				offer.Excluded.Databases = append(offer.Excluded.Databases, name)
 			}
 		}
 		if u.Super {
@@ -156,7 +156,7 @@ func (im Importer) Plan(offered User) (c UserImport, changes bool, held string) 
 			Sharing: Sharing{Resumable: offered.Sharing.Resumable},
 		}
 	}
-	offered.Grants = slices.DeleteFunc(slices.Clone(offered.Grants), func(g Grant) bool { return !im.isShared(g.Database) })
+	offered.Grants = slices.DeleteFunc(slices.Clone(offered.Grants), func(g Grant) bool { return !im.takesGrants(g.Database) })
 
 	next.Sharing.Offered = true
 	next.addAliases(offered)
@@ -196,6 +196,13 @@ func (im Importer) isShared(database string) bool {
 		return im.admits(database) && slices.Contains(db.Sources, im.Excluded.Source)
 	}
 	return im.admits(database) && (!exists || len(db.Sources) > 0 || len(im.View.PipesOf(database)) > 0)
+}
+
+// takesGrants is like admits, but requires that the source feeds the database. A source below level 8 may not name itself.
+func (im Importer) takesGrants(database string) bool {
+	db, exists := im.View.Database(database)
+	isFed := slices.Contains(db.Sources, im.Excluded.Source) || im.Excluded.Source == 0 && len(db.Sources) > 0
+	return im.admits(database) && (!exists || isFed)
 }
 
 func (u *User) addAliases(offered User) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -14,7 +15,8 @@ import (
 //
 // Invariants:
 //
-//   - Each statement that lowers access acts on the namesake, if it is newer than the pipe and than the last drop of the name.
+//   - Each statement that lowers access acts on the namesake, if it is newer than the pipe, the upgrade to level 8
+//     and the last drop of the name.
 //   - A namesake gets no grant until it has become a copy, by an operator's merge or by the source's new password.
 //   - A protected namesake loses nothing. Its operator is told which statement to run.
 
@@ -23,8 +25,9 @@ const MaxDroppedUsers = 4096
 
 // isProtected reports whether u is an administrator or serves a pipe.
 func (u User) isProtected() bool {
+	couldCreate := u.CreateDB || slices.ContainsFunc(u.Sharing.Lowered, func(l Lowering) bool { return l.Setting == CreateDBSetting })
 	return u.Super || u.ImportUsers || IsLocalAccount(u.Name) || slices.ContainsFunc(u.Grants, func(g Grant) bool {
-		isCreator := u.CreateDB && g.Database != "" && g == OwnerGrant(g.Database)
+		isCreator := couldCreate && g.Database != "" && g == OwnerGrant(g.Database)
 		return (g.Replicate || g.Upload) && !isCreator
 	})
 }
@@ -35,20 +38,25 @@ func (im Importer) joins(local, offered User) bool {
 	return (local.isCopyOf(offered) && local.acceptsPipes() || merged) && !im.View.hasDropped(offered, true)
 }
 
+func (v *View) actsByName(d DroppedUser) bool {
+	return d.ByName && time.Unix(0, d.At).After(v.NamesakesSince)
+}
+
 // dropsByName reports whether d removes u although it has dropped another account. It does so when it first arrives.
-// If this cluster has dropped that account too, or keeps no more records, u must also be older than the statement.
+// If this cluster has dropped that name too, or keeps no more records, u must also be older than the statement.
 func (v *View) dropsByName(d DroppedUser, u User) bool {
-	if !d.ByName || slices.Contains(v.DroppedUsers, d) {
+	if !v.actsByName(d) || slices.Contains(v.DroppedUsers, d) {
 		return false
 	}
-	isKnown := slices.ContainsFunc(v.DroppedUsers, func(o DroppedUser) bool { return o.Key() == d.Key() })
+	isKnown := slices.ContainsFunc(v.DroppedUsers, func(o DroppedUser) bool { return o.Name == d.Name })
 	return !isKnown && len(v.DroppedUsers) < MaxDroppedUsers || d.At > u.Created.UnixNano()
 }
 
 // HeldDrop returns the DROP USER of an offer that a protected account has escaped, or "". A new password ends that.
 func (v *View) HeldDrop(d DroppedUser) string {
 	u, exists := v.User(d.Name)
-	if exists && d.ByName && u.isProtected() && d.At > max(u.Created.UnixNano(), u.Sharing.Password.Changed) && !IsLocalAccount(u.Name) {
+	isLater := d.At > max(u.Created.UnixNano(), u.Sharing.Password.Changed)
+	if exists && v.actsByName(d) && isLater && u.isProtected() && !IsLocalAccount(u.Name) {
 		return (&sql.DropUser{Name: d.Name}).String()
 	}
 	return ""
@@ -60,6 +68,9 @@ func (im Importer) planNamesake(local, offered User) (c UserImport, changes bool
 		return c, false, ""
 	}
 	floor, isDropped := im.Since.UnixNano(), false
+	if im.View.NamesakesSince.After(im.Since) {
+		floor = im.View.NamesakesSince.UnixNano()
+	}
 	for _, d := range im.View.DroppedUsers {
 		if d.Name == local.Name {
 			floor, isDropped = max(floor, d.At), isDropped || offered.Is(d) || offered.Created.UnixNano() <= d.At
@@ -108,11 +119,9 @@ func (c UserImport) statement(u User) string {
 			return fmt.Sprintf("ALTER USER %s %s 0", name, setting)
 		}
 	}
-	for _, revoked := range c.Revoked {
-		for _, g := range u.Grants {
-			if lost := g.Privileges() &^ g.After(revoked, c.Global).Privileges(); lost != 0 {
-				return (&sql.Revoke{Privilege: lost, On: sql.Scope{Database: g.Database, Table: g.Table}, User: u.Name}).String()
-			}
+	for _, r := range c.Revoked {
+		if slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.overlaps(r) && g.Privileges()&r.Privileges() != 0 }) {
+			return (&sql.Revoke{Privilege: r.Privileges(), On: sql.Scope{Database: r.Database, Table: r.Table}, User: u.Name}).String()
 		}
 	}
 	return ""

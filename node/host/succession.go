@@ -199,10 +199,8 @@ func (h *Host) handleSuccession(ctx context.Context, from peer.Remote, body []by
 	if err != nil {
 		return nil, err
 	}
-	for _, d := range v.CurrentDnodes() { // a copy from before the last succession has only the endpoint
-		if d.UUID == q.Stale || d.EndPoint == q.EndPoint {
-			h.successions.Store(d.ID, successionAnswer{time.Now(), a.Obstacle})
-		}
+	if d, known := v.DnodeOf(q.Stale); known {
+		h.successions.Store(d.ID, successionAnswer{time.Now(), a.Obstacle})
 	}
 	return json.Marshal(a)
 }

@@ -87,9 +87,10 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	h.Database += s.pipe.Suffix
 	h.Suffix = s.pipe.Suffix
 	h.Health = healthFor(s.pipe, host.Alarms())
-	h.New = db.IsNewTo(s.pipe)
+	isMerging := slices.Contains(db.MergeTo, s.pipe.Number)
+	h.New, h.Merge = db.IsNewTo(s.pipe), h.Merge || isMerging
 	resp, err := s.client.Handshake(ctx, h)
-	if err == nil && h.New {
+	if err == nil && (h.New || isMerging) {
 		err = s.settleNew(ctx, db, resp.Held)
 	}
 
@@ -112,7 +113,7 @@ func OwnDatabaseRefusal(pipe, database string) error {
 	return &replication.Failure{Cause: replication.Refused, Text: fmt.Sprintf(advice, sql.TableName{Name: database}, pipe)}
 }
 
-// settleNew handles the sink's verdict on a database that is new to the pipe. It returns a refusal if the database is held.
+// settleNew handles the sink's verdict on a database that is new to the pipe or merged. It returns a refusal if that is held.
 func (s streamSink) settleNew(ctx context.Context, db meta.Database, held bool) error {
 	if held {
 		return OwnDatabaseRefusal(s.pipe.Name, db.Name)

@@ -314,7 +314,7 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 		return "if the sink was reinstalled, or the account was dropped or changed there, run " + reconnectCommand(p, false)
 	}
 
-	next := "the pipe retries by itself, and continues once that cause has ended at the sink"
+	next := "the pipe retries by itself, and continues once that cause has ended"
 	if x.Suspended > 0 {
 		next = fmt.Sprintf("tables held back: %d; all others are replicated. "+
 			"If a collector writes the column, rename it on the side that does not have the collector's type. "+

@@ -72,7 +72,7 @@ func (e *Engine) createPipe(ctx context.Context, q *sql.CreatePipe) error {
 	}
 	merges, selection := change.Merge != nil && *change.Merge, meta.Pipe{All: change.All, Databases: change.Databases}
 	for _, db := range e.cluster.View().Databases {
-		if !merges && selection.Selects(db.Name) {
+		if selection.Selects(db.Name) && (!merges || change.All && db.NoReplicate) {
 			c.NewDatabases = append(c.NewDatabases, db.Name)
 		}
 	}

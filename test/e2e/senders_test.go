@@ -49,7 +49,7 @@ func TestDiscardedSamplesRaiseAlarm(t *testing.T) {
 	_, source := testhost.Single(t)
 	for _, s := range []string{
 		"CREATE DATABASE piped VGROUPS 1", "CREATE TABLE piped.t (ts TIMESTAMP, v INT)", "INSERT INTO piped.t VALUES (NOW - 99d, 1)",
-		"CREATE PIPE p WITH SINK ('sink.node-urls'='" + a.HTTP + "', 'sink.user'='link', 'sink.password'='something')",
+		"CREATE PIPE p WITH SINK ('sink.merge'='true', 'sink.node-urls'='" + a.HTTP + "', 'sink.user'='link', 'sink.password'='something')",
 	} {
 		query(t, source, s)
 	}

@@ -76,7 +76,7 @@ func (p *prometheus) checkPipeAlert() {
 	p.awaitHealthy()
 	p.query(p.both(), "CREATE DATABASE odd REPLICA 2 VGROUPS 1")
 	p.query(p.both(), "CREATE TABLE odd.t (ts TIMESTAMP, v INT)")
-	p.query(p.both(), fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", sink.EndPoint(rig.A), rig.Password))
+	p.query(p.both(), fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.merge'='true', 'sink.node-urls'='%s', 'sink.password'='%s')", sink.EndPoint(rig.A), rig.Password))
 	p.awaitPanelData(true)
 	p.awaitFiring("CriticalAlarm")
 }

@@ -46,7 +46,7 @@ var twoWaySteps = []step{
 func (r *run) join(remote *programs.Cluster, twoWay bool) {
 	r.remote = startCluster("b", remote)
 	connect := func(source, sink *cluster) {
-		source.exec("CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='%s')", sink.gateway.HTTP)
+		source.exec("CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.merge'='true', 'sink.node-urls'='%s')", sink.gateway.HTTP)
 		r.sources = append(r.sources, source)
 		r.settle()
 	}

@@ -12,7 +12,7 @@ func TestMirrorOutages(t *testing.T) {
 	a, b := twoProcesses(t)
 	a.Create(t, "plant", "VGROUPS 2")
 	b.Create(t, "plant", "VGROUPS 3")
-	a.Run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	a.Run(t, "CREATE PIPE ab WITH SINK ('sink.merge'='true', 'sink.node-urls'='"+b.HTTP+"')")
 	// An initial sync requests a resync of the pipes into its cluster, which must not carry the rows below.
 	b.Await(t, "SHOW REPLICATION SOURCES", "both streams of ab", func(l listing) bool { return len(l.Where("current="+positive)) == 2 })
 	b.Run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")

@@ -45,7 +45,7 @@ func TestOnlyAnAbandonedAccountIsToBeDropped(t *testing.T) {
 			t.Errorf("the pipe keeps its account, but the tool prints: %s", remarks)
 		}
 
-		sink.Run(t, "CREATE USER mirror PASS '"+password+"'", "GRANT REPLICATE ON *.* TO mirror")
+		sink.Run(t, "CREATE USER mirror PASS '"+password+"' CREATEDB 1", "GRANT REPLICATE ON *.* TO mirror")
 		remarks := start(t, source, sink, "mirror", password)
 		_, statement, found := strings.Cut(remarks, advice)
 		if !found {

@@ -107,7 +107,12 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		if in.Succession != nil {
 			host.succession = in.Succession(d.ID)
 		}
-		isRetired := e.probed.Cause == plan.NewDirectory && host.succession.Obstacle != ""
+		// The probe names a cause for any directory that is not of this cluster.
+		isRetired := !d.Succeeded.IsZero() && e.probed.Reason == "" &&
+			slices.ContainsFunc(in.Links, func(l peer.Link) bool { return l.Remote.UUID == d.UUID && !l.Answered.IsZero() })
+		if isRetired {
+			host.succession = Succession{Obstacle: "it is a copy from before the host was last replaced"}
+		}
 		e.stale = !e.connected && (in.Stale(d.UUID) || isRetired) // a connected directory has passed verification
 
 		// A hint that the host is gone never overrules its traffic, or a newer report. An open connection

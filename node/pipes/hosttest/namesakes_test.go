@@ -28,7 +28,17 @@ func TestOneWayPipeNeedsConsentForADatabaseOfTheSink(t *testing.T) {
 		b.AwaitRows(t, "SELECT SUM(v) AS total FROM plant.t", "total=3")
 
 		a.Run(t, "DROP PIPE office") // the two are related now
-		must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "again", Wait: true}))
+		must(t, tool(t, a, b, oneWay).Start(t.Context(), pipe.StartOptions{ID: "again", Merge: true, Users: true, Wait: true}))
+
+		step(t, "a merge covers no later database of the sink, even one that it replicates onwards", func(t *testing.T) {
+			b.Run(t, "DROP DATABASE plant", "CREATE PIPE onward WITH SINK ('sink.node-urls'='127.0.0.1:1')")
+			createWithRow(t, b, "plant", 7)
+			a.Run(t, "CREATE USER ben PASS '"+oldPassword+"'", "GRANT READ ON plant.* TO ben", "START PIPE again")
+			a.AwaitRows(t, showStreams, "note=.*has its own database.*")
+			b.AwaitRows(t, "SHOW USERS", "name=ben")
+			b.Show(t, "SHOW GRANTS").Want(t, 0, "user_name=ben")
+			b.Show(t, "SELECT SUM(v) AS total FROM plant.t").Want(t, 1, "total=7")
+		})
 	})
 }
 

@@ -224,7 +224,7 @@ func TestAlarmAtHub(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		hub := startSite(t, 1)
 		source := testhost.Start(t)
-		source.Exec("CREATE DATABASE plant", "CREATE PIPE up WITH SINK ('sink.node-urls'='"+hub.Hosts[0].HTTP+"')")
+		source.Exec("CREATE DATABASE plant", "CREATE PIPE up WITH SINK ('sink.merge'='true', 'sink.node-urls'='"+hub.Hosts[0].HTTP+"')")
 		source.Write("plant", hub.ago(time.Hour, "cold,room=3 temp=4"))
 		hub.AwaitCells("SELECT temp FROM plant.cold", "4")
 

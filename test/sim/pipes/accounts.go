@@ -106,10 +106,11 @@ func (r *accountRun) addCluster(name byte) {
 		skews = skews[:4]
 	}
 	c := &accountCluster{name: string(name), skew: skews[r.IntN(len(skews))], received: statementSet{}, pipe: meta.Pipe{All: true}}
+	all := []id.Cluster{'A', 'B', 'C'}
 	c.view = &meta.View{
 		Level: level.Newest, Cluster: meta.Cluster{ID: id.Cluster(name)},
 		Users:     []meta.User{{Name: meta.Root, Super: true}},
-		Databases: []meta.Database{{Name: "d", Sources: []id.Cluster{1}}, {Name: "e", Sources: []id.Cluster{1}}},
+		Databases: []meta.Database{{Name: "d", Sources: all}, {Name: "e", Sources: all}},
 	}
 	r.clusters[name] = c
 }
