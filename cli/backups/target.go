@@ -125,7 +125,7 @@ const pipedAdvice = `database %[1]s was not restored: pipe %[2]s would replicate
 Create an empty database:
   %[3]s
 If the other cluster has the data, resync from it:
-  tnode pipe start -f OTHER_HOST -t THIS_HOST %[1]s
+  tnode pipe start -f OTHER_HOST -t THIS_HOST --merge %[1]s
 If neither cluster has it, repeat this restore with --merge. To read the backup only, use --as`
 
 // create creates a database, unless it exists and the restore may use it. It modifies q.

@@ -472,7 +472,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Table:    pipeKeyTable,
 	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {
-	Name:   "ALTER PIPE",
+	Name: "ALTER PIPE",
 	Syntax: "ALTER PIPE pipe [ADD DATABASE db, ... | ADD ALL DATABASES]\n" +
 		"  [MODIFY SOURCE ('key'='value', ...)] [MODIFY SINK ('key'='value', ...)]",
 	Text: "Changes only the given settings. The pipe continues from its current position. " +

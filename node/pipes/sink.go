@@ -91,7 +91,7 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	h.New, h.Merge = db.IsNewTo(s.pipe), h.Merge || isMerging
 	resp, err := s.client.Handshake(ctx, h)
 	if err == nil && (h.New || isMerging) {
-		err = s.settleNew(ctx, db, resp.Held)
+		err = s.settleNew(ctx, db, resp)
 	}
 
 	sinkOwnsSchema := resp.Cluster == h.SchemaOwner.Cluster && resp.Cluster != h.Cluster
@@ -114,8 +114,11 @@ func OwnDatabaseRefusal(pipe, database string) error {
 }
 
 // settleNew handles the sink's verdict on a database that is new to the pipe or merged. It returns a refusal if that is held.
-func (s streamSink) settleNew(ctx context.Context, db meta.Database, held bool) error {
-	if held {
+func (s streamSink) settleNew(ctx context.Context, db meta.Database, resp replication.HandshakeResponse) error {
+	switch {
+	case resp.Held && resp.Reason != "":
+		return &replication.Failure{Cause: replication.Refused, Text: resp.Reason}
+	case resp.Held:
 		return OwnDatabaseRefusal(s.pipe.Name, db.Name)
 	}
 

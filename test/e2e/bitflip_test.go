@@ -203,7 +203,7 @@ func TestLostDirectoryIsReplaced(t *testing.T) {
 	}
 }
 
-// A replica that is damaged twice in a day is not copied again. The test follows the advice to use a new disk.
+// A replica that is damaged twice in a day is not copied again within that day. The test does not wait, and uses a new disk.
 func TestSecondDamageAdvisesNewDisk(t *testing.T) {
 	t.Parallel()
 	_, a, b, c := startPair(t)
@@ -220,12 +220,12 @@ func TestSecondDamageAdvisesNewDisk(t *testing.T) {
 	}
 	damage()
 	awaitAlarmText(t, a, "DISK_DAMAGED", "is being copied from the master again")
-	if a.CountLog("new disk") > 0 {
+	if a.CountLog("failing disk") > 0 {
 		t.Error("the first damage already advises a new disk")
 	}
 
 	damage()
-	awaitAlarmText(t, a, "FAULTY", "mount a new disk")
+	awaitAlarmText(t, a, "FAULTY", "A second damage suggests a failing disk")
 	b.Stop()
 	programs.Wipe(t, b)
 	host, token := invitation(t, a)

@@ -38,7 +38,7 @@ func TestInitLeavesNoDefaultPassword(t *testing.T) {
 	a, b := hosts.Hosts[0], hosts.Hosts[1]
 	hosts.Arbitrator.Start()
 	for _, h := range hosts.Hosts {
-		mustRun(t, "", "init", "-c", h.Conf, "--set", "fqdn=127.0.0.1", a.Peer, b.Peer)
+		mustRun(t, "", "init", "-c", h.Conf, "--set", "fqdn=127.0.0.1", "--set", "defaultPassword=", a.Peer, b.Peer)
 		h.Start()
 	}
 	awaitStatement := func(h *process, statement string) {

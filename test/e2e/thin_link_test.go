@@ -57,7 +57,7 @@ func TestPipeWithInterval(t *testing.T) {
 		}
 		return string(out)
 	}
-	pipe("start", "-t", "http://hub.invalid:6041", "--interval", "30m", "plant")
+	pipe("start", "-t", "http://hub.invalid:6041", "--interval", "30m", "--merge", "plant")
 	awaitCell(t, atSite, "SHOW PIPES", "interval_seconds", "1800")
 
 	rows := 0

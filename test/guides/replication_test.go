@@ -31,6 +31,9 @@ func newTwins(t *testing.T, a, b *readme.Site) twins {
 	generatePassword(t, "reference/pipes.md#create-an-account-manually", "mirror.txt", b.Hosts[0], a.Hosts[0])
 	a.CopyCA(b.Hosts[0], "a.crt")
 	b.CopyCA(a.Hosts[0], "b.crt")
+	for _, s := range []*readme.Site{a, b} { // each has created the README's collector
+		s.Run(t, "DROP USER line2")
+	}
 	a.Run(t, createMeters)
 	write(t, a, 0, 100)
 	return twins{newGuide(t, machines, replicationPage, operationsPage, "reference/pipes.md#accounts-of-pipes"), a, b}
@@ -157,7 +160,7 @@ func TestStandby(t *testing.T) {
 	g := twoSingleHosts(t)
 	a, b := g.a, g.b
 	machine, start := g.next(t, "Start replication")
-	machine.Run(t, strings.Replace(start, "--both ", "", 1), "Running") // as the guide says
+	machine.Run(t, strings.Replace(start, "--both ", "--merge ", 1), "Running") // as the guide says
 	g.follow(t, "Make it read-only", "readonly")
 	b.CheckRejected(t, "DELETE FROM plant.meters", "read-only")
 	a.Run(t, "ALTER STABLE plant.meters ADD COLUMN x INT")

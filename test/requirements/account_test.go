@@ -21,7 +21,7 @@ func TestDedicatedAccount(t *testing.T) {
 		return name
 	}
 
-	a.pipe(t, 0, "start -i p -t "+b.Peer+" plant")
+	a.pipe(t, 0, "start -i p --merge -t "+b.Peer+" plant")
 	first := account(t, "createdb=0", "importusers=0")
 	b.Show(t, "SHOW GRANTS").Want(t, 1, "user_name="+first).Want(t, 1, "privilege=replicate", "db_name=plant")
 

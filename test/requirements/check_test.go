@@ -43,7 +43,7 @@ func TestCheck(t *testing.T) {
 	})
 	step(t, "an immutable option is rejected with an explanation", func(t *testing.T) {
 		found.Want(t, 1, "subject=database fine", "verdict=differs", "description=PRECISION.*")
-		a.pipe(t, 1, "start -i p -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "create it with PRECISION 'ns'", "ALTER DATABASE fine REPLICATE 0")
+		a.pipe(t, 1, "start -i p --merge -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "create it with PRECISION 'ns'", "ALTER DATABASE fine REPLICATE 0")
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", b.HTTP, "-s", "ALTER DATABASE fine PRECISION 'ns'"), 1, "precision is fixed")
 		a.Run(t, "ALTER DATABASE fine REPLICATE 0")
 		settle(t, a)

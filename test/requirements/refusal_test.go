@@ -12,7 +12,7 @@ func TestRefusals(t *testing.T) {
 		b.Create(t, db, "VGROUPS 1")
 	}
 	b.Run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT REPLICATE ON plant.* TO mirror", "GRANT REPLICATE ON ship.* TO mirror")
-	a.pipe(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
+	a.pipe(t, 0, "start -i p --merge -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
 	a.pipe(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
 	b.Run(t, "REVOKE REPLICATE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
 	a.Run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")
@@ -28,7 +28,7 @@ func TestRefusals(t *testing.T) {
 		a.AwaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
 		a.AwaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
 		a.AwaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED")
-		a.pipe(t, 0, "status").Want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
+		a.pipe(t, 0, "status").Want(t, 1, "status=stopped", "note=refused 30/30.*retries by itself.*")
 	})
 	step(t, "after a fix and a restart, the failed task runs again", func(t *testing.T) {
 		b.Run(t, "GRANT REPLICATE ON ship.* TO mirror")

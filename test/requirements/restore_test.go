@@ -96,6 +96,7 @@ func TestRestoredSourceIsRefusedByItsStandby(t *testing.T) {
 
 	c.Run(t, "ALTER DATABASE wins REPLICATE 1", "DROP DATABASE resync", "CREATE DATABASE resync")
 	standby.pipe(t, 0, "start -t "+c.Peer+" resync")
+	c.pipe(t, 0, "start -i p --merge wins")
 	converge(t, c, standby, "wins", 80)
 	converge(t, c, standby, "resync", 70)
 	c.Show(t, "SELECT DISTINCT k FROM resync.m1").Want(t, 1, "k=99")
@@ -160,8 +161,8 @@ func TestRestoreMarkIsInherited(t *testing.T) {
 	standby := startSite(t)
 	tnode(t, 0, "restore -h "+a.HTTP+" "+standby.outdatedBackup(t))
 	b.Run(t, "CREATE DATABASE d")
-	b.pipe(t, 0, "start -i onward -t "+standby.Peer)
-	a.pipe(t, 0, "start -i p -t "+b.Peer)
+	b.pipe(t, 0, "start -i onward --merge -t "+standby.Peer)
+	a.pipe(t, 0, "start -i p --merge -t "+b.Peer)
 	b.AwaitCount(t, "d", 80)
 	b.pipe(t, 1, "start -i onward", "restored from a backup at the source")
 	standby.AwaitCount(t, "d", 70)
@@ -174,7 +175,7 @@ func TestRestoredSinkIsRefused(t *testing.T) {
 	tnode(t, 0, "restore -h "+b.HTTP+" "+a.outdatedBackup(t))
 	a.pipe(t, 1, "start -i p -t "+b.Peer, "restored from a backup at the sink")
 	b.Run(t, "DROP DATABASE d", "CREATE DATABASE d")
-	a.pipe(t, 0, "start -t "+b.Peer+" d")
+	a.pipe(t, 0, "start --merge -t "+b.Peer+" d")
 	converge(t, a, b, "d", 70)
 }
 

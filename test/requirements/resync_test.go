@@ -66,7 +66,7 @@ func TestResync(t *testing.T) {
 		b.Show(t, "SHOW DATABASES").Want(t, 0)
 		tnode(t, 1, "restore -h "+b.HTTP+" "+backup, "replicates it to this cluster", "CREATE DATABASE plant ")
 		b.Run(t, "CREATE DATABASE plant")
-		a.pipe(t, 0, "start -i p")
+		a.pipe(t, 0, "start -i p --merge plant")
 		converge(t, a, b, "plant", rows)
 		a.pipe(t, 0, "start --both -t "+b.Peer)
 		converge(t, a, b, "plant", rows)

@@ -213,11 +213,11 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 	if err != nil {
 		return nil, err
 	}
-	switch err := h.admitSource(ctx, s, req, resp); {
-	case errors.Is(err, errOwnDatabase):
-		return replication.HandshakeResponse{Cluster: resp.Cluster, Hosts: h.host.URLs(), Held: true}, nil
-	case err != nil:
-		return nil, err
+	if err := h.admitSource(ctx, s, req, resp); err != nil {
+		if !req.New || req.NoRemovals || replication.FailureOf(err).Cause != replication.Refused {
+			return nil, err
+		}
+		return replication.HandshakeResponse{Cluster: resp.Cluster, Hosts: h.host.URLs(), Held: true, Reason: err.Error()}, nil
 	}
 
 	h.host.RecordHandshake(s.User, req)
