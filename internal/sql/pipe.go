@@ -444,7 +444,7 @@ func pipeKeyTable() [][]string {
 		{keyIP + ", " + keyPort, "the same for one host; default port 6041"},
 		{keyUser + ", " + keyPassword, "sink account; default root, taosdata"},
 		{keyCA, "CA certificates for https, in PEM"},
-		{keyMerge, "'true': join the sink's own databases, and with source.users its accounts"},
+		{keyMerge, "'true': join the sink's own databases"},
 		{keySuffix, "'_ship7': added to the names of databases"},
 		{keyInterval, "'1m': send rows together, for a thin link"},
 		{keyPlugin, "ignored; accepted for compatibility"},
