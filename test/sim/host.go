@@ -225,7 +225,8 @@ func (h *host) performEffect(e core.Effect) {
 	case core.ArbitratorChange:
 		h.arbitratorChanged(e)
 	case core.WritesLost:
-		if !h.cluster.witnessLies { // a liar can raise false alarms (R59)
+		// A liar can raise false alarms (R59). Beside a clone, the other side has committed entries that this log lacks (R53).
+		if !h.cluster.witnessLies && !h.cluster.witnessCloned {
 			h.cluster.fail("R58", "%s reports a loss of committed entries in group %d", h.name, e.Group)
 		}
 	case core.Report:
