@@ -44,32 +44,39 @@ func cutAfter(t *testing.T, insert string, arb, forgetful, other *process) {
 // rewindLog moves the commit index of a dead host before lastWrite. If erase is set, its log ends there too.
 func rewindLog(t *testing.T, p *process, erase bool) {
 	t.Helper()
+	editLog(t, p, func(g wal.GroupState, before, write wal.Entry) wal.Op {
+		g.Hard.Commit = min(g.Hard.Commit, write.Index-1)
+		op := wal.Op{Group: g.Group, Hard: &g.Hard}
+		if erase {
+			op.Entries = []wal.Entry{before} // it replaces all later entries
+		}
+		return op
+	})
+}
+
+// editLog finds the entry with lastWrite on a dead host, and appends what edit returns to the WAL.
+// That entry need not be the last of its group: the master also proposes entries of its own.
+func editLog(t *testing.T, p *process, edit func(g wal.GroupState, before, write wal.Entry) wal.Op) {
+	t.Helper()
 	dir := filepath.Join(p.Dir, "data")
 	log, err := consensus.OpenLog(dir, wal.OptionsFor(dir))
 	vtest.Must(t, err)
-	read := func(g id.Group, i id.Index) []wal.Entry {
+	read := func(g id.Group, i id.Index) wal.Entry {
 		entries, err := log.Entries(g, i, i+1, 1)
 		vtest.Must(t, err)
-		return entries
+		return entries[0]
 	}
 
-	var ops []wal.Op
 	for _, g := range log.Groups() {
-		for i := g.Last.Index; i > g.Start.Index+1 && ops == nil; i-- {
-			if !bytes.Contains(read(g.Group, i)[0].Data, []byte(lastWrite)) {
-				continue
-			}
-			g.Hard.Commit = min(g.Hard.Commit, i-1)
-			ops = []wal.Op{{Group: g.Group, Hard: &g.Hard}}
-			if erase {
-				ops[0].Entries = read(g.Group, i-1) // it replaces all later entries
+		for i := g.Last.Index; i > g.Start.Index+1; i-- {
+			if write := read(g.Group, i); bytes.Contains(write.Data, []byte(lastWrite)) {
+				op := edit(g, read(g.Group, i-1), write)
+				vtest.Must(t, errors.Join(log.Append([]wal.Op{op}), log.Flush(), log.Sync(), log.Close()))
+				return
 			}
 		}
 	}
-	if ops == nil {
-		t.Fatal("no log has the last write")
-	}
-	vtest.Must(t, errors.Join(log.Append(ops), log.Flush(), log.Sync(), log.Close()))
+	t.Fatal("no log has the last write")
 }
 
 // skipPeerWait records on a stopped host that its wait after the boot is over.
@@ -229,23 +236,12 @@ func unpromisedWrite(t *testing.T, pair *programs.Cluster, text string) (old, ot
 	cutPower(t, old)
 	query(t, dial(t, other), "INSERT INTO d.t VALUES (1600000000000, 'takeover')")
 
-	// The entry is a copy of the last one with another text, so that no message about it was ever sent.
-	dir := filepath.Join(old.Dir, "data")
-	log, err := consensus.OpenLog(dir, wal.OptionsFor(dir))
-	vtest.Must(t, err)
-	var ops []wal.Op
-	for _, g := range log.Groups() {
-		last, err := log.Entries(g.Group, g.Last.Index, g.Last.Index+1, 1)
-		vtest.Must(t, err)
-		if e := last[0]; bytes.Contains(e.Data, []byte(lastWrite)) {
-			e.Index, e.Data = e.Index+1, bytes.ReplaceAll(e.Data, []byte(lastWrite), []byte(text))
-			ops = append(ops, wal.Op{Group: g.Group, Entries: []wal.Entry{e}})
-		}
-	}
-	if len(ops) != 1 {
-		t.Fatalf("%d logs end with the last write", len(ops))
-	}
-	vtest.Must(t, errors.Join(log.Append(ops), log.Flush(), log.Sync(), log.Close()))
+	// The entry is a copy of the last write with another text, so that no message about it was ever sent.
+	editLog(t, old, func(g wal.GroupState, _, e wal.Entry) wal.Op {
+		e.Index, e.Term = g.Last.Index+1, g.Last.Term
+		e.Data = bytes.ReplaceAll(e.Data, []byte(lastWrite), []byte(text))
+		return wal.Op{Group: g.Group, Entries: []wal.Entry{e}}
+	})
 	return old, other
 }
 
@@ -274,10 +270,11 @@ func TestSuccessorHandsBack(t *testing.T) {
 	query(t, dial(t, a), "INSERT INTO d.t VALUES (1700000000002, 'later')")
 	a.StopWith(syscall.SIGKILL)
 
-	revert, starts := saveDataDir(t, b), b.CountLog("msg=serving")
+	revert, starts, links := saveDataDir(t, b), b.CountLog("msg=serving"), b.CountLog("link up")
 	b.Start()
-	await(t, "the host has started", func() bool { return b.CountLog("msg=serving") > starts })
-	time.Sleep(time.Second) // the arbitrator learns of that start
+	await(t, "the arbitrator has learnt of that start", func() bool {
+		return b.CountLog("msg=serving") > starts && b.CountLog("link up") > links
+	})
 	b.StopWith(syscall.SIGKILL)
 	revert()
 
