@@ -112,7 +112,9 @@ func limitFiles(root string) []string {
 	}
 
 	top := filepath.Join(root, "sys/fs/cgroup")
-	return append(withAncestors(filepath.Join(top, "memory"), v1, "memory.limit_in_bytes"), withAncestors(top, v2, "memory.max")...)
+	// Above memory.high, the kernel slows a process until it stalls.
+	return slices.Concat(withAncestors(filepath.Join(top, "memory"), v1, "memory.limit_in_bytes"),
+		withAncestors(top, v2, "memory.max"), withAncestors(top, v2, "memory.high"))
 }
 
 // withAncestors returns the named file of a cgroup and of each of its ancestors, in the hierarchy at top.

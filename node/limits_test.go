@@ -33,6 +33,7 @@ func TestUsableMemory(t *testing.T) {
 	}{
 		{"no Linux", nil, 4 << 30},
 		{"the machine", map[string]string{"proc/meminfo": machine, "sys/fs/cgroup/memory.max": "max\n"}, 8 << 30},
+		{"MemoryHigh", map[string]string{"proc/meminfo": machine, "sys/fs/cgroup/memory.high": "1073741824\n"}, 1 << 30},
 		{"a container", map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "1073741824\n"}, 1 << 30},
 		{"a systemd unit", map[string]string{"proc/meminfo": machine, "proc/self/cgroup": "0::/system.slice/tnode.service\n",
 			"sys/fs/cgroup/system.slice/tnode.service/memory.max": "max\n", "sys/fs/cgroup/system.slice/memory.max": "2147483648\n"}, 2 << 30},
