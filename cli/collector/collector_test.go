@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/cli/split"
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
@@ -39,23 +40,52 @@ func TestPrivateKeyIsNotPrinted(t *testing.T) {
 	}
 }
 
-func TestOnlyMQTTGetsTheRestartAdvice(t *testing.T) {
-	for program := range defaultPaths {
-		cfg := config{Options: Options{Program: program}}
+func TestFileFitsItsRelease(t *testing.T) {
+	marks := []string{"RuntimeMaxSec=10min", `a/\u0024b`, "a/$$b", "omit_retained", "Upgrade Telegraf", "1.41 or later"}
+	for _, c := range []struct {
+		program string
+		version Version
+		want    []string
+	}{
+		{"telegraf", 0, nil}, {"prometheus", 0, nil},
+		{"mqtt", 37, marks[:2]},
+		{"mqtt", 38, []string{marks[2], marks[4]}},
+		{"mqtt", 40, []string{marks[2], marks[4]}},
+		{"mqtt", 0, []string{marks[2], marks[3], marks[5]}},
+	} {
+		cfg := config{Options: Options{Program: c.program, MQTT: Subscription{Topic: "a/$b", Telegraf: c.version}}}
 		var log strings.Builder
 		cfg.advise(&log, false)
 		text, err := cfg.render()
-		if err != nil {
-			t.Fatal(err)
+		got := slices.DeleteFunc(slices.Clone(marks), func(mark string) bool { return !strings.Contains(log.String()+text, mark) })
+		if err != nil || !slices.Equal(got, c.want) {
+			t.Errorf("%+v: got %q and %v", c, got, err)
 		}
-		want := program == "mqtt"
-		if strings.Contains(log.String(), "RuntimeMaxSec=10min") != want || strings.Contains(text, "\n#   printf '[Service]") != want {
-			t.Errorf("%s: got the advice\n%s\nand the file\n%s", program, &log, text)
+	}
+}
+
+func TestNeedsRenewal(t *testing.T) {
+	for c, want := range map[[2]string]bool{
+		{"1.37.2", ""}: false, {"1.38.0", ""}: true, {"1.41.0", "no"}: false, {"1.42.1", "1.41"}: false,
+		{"1.41.0", "1.38"}: true, {"1.40.2", "1.38"}: false, {"1.37.2", "1.38"}: true, {"unknown", ""}: false,
+	} {
+		if got := NeedsRenewal(c[0], c[1]); got != want {
+			t.Errorf("%q: got %t", c, got)
+		}
+	}
+}
+
+func TestRenewalNeedsTheRelease(t *testing.T) {
+	for _, c := range []struct{ running, flag, want Version }{{0, 0, 0}, {0, 41, 41}, {37, 0, 37}, {40, 41, 0}, {41, 37, 37}} {
+		if got, err := (observation{oldest: c.running}).chooseVersion(c.flag); got != c.want || (err != nil) != (c.want == 0) {
+			t.Errorf("%+v: got %v and %v", c, got, err)
 		}
 	}
 }
 
 func TestMessageFormats(t *testing.T) {
+	byTopic, _ := split.Parse("topic={unit}/{field}")
+	byKey, _ := split.Parse("name={unit}.{field}")
 	for _, c := range []struct {
 		mqtt Subscription
 		want string // in the error or the file
@@ -64,6 +94,12 @@ func TestMessageFormats(t *testing.T) {
 		{Subscription{Format: "value"}, `data_format = "grok"`},
 		{Subscription{Format: "value", Tags: []string{"pump"}}, "need --format json"},
 		{Subscription{Format: "value", TimeKey: "time"}, "need --format json"},
+		{Subscription{Format: "value", Split: byTopic}, "processors.starlark"},
+		{Subscription{Format: "value", Split: byKey}, "must begin with topic="},
+		{Subscription{Format: "json", Split: byKey, NoTopicTag: true}, `tag_keys = ["name"]`},
+		{Subscription{Format: "json", Split: byTopic, NoTopicTag: true}, "omit --no-topic-tag"},
+		{Subscription{Format: "json", Split: byTopic, Tags: []string{"unit"}}, "rename the placeholder"},
+		{Subscription{Format: "json", Text: []string{"batch"}}, "--text needs --split"},
 		{Subscription{Format: "xml"}, "json or value"},
 	} {
 		c.mqtt.Broker, c.mqtt.Topic, c.mqtt.Measurement = "mqtt://broker:1883", "#", "mqtt"

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
+
+	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
 //go:embed templates
@@ -30,10 +32,13 @@ type config struct {
 	ClientID string // identifies the session at the MQTT broker
 }
 
+// Version returns the release of Telegraf that the file is for.
+func (cfg config) Version() Version { return cmp.Or(cfg.MQTT.Telegraf, DefaultVersion) }
+
 // Outputs returns the outputs of a new file for Telegraf.
 func (cfg config) Outputs() outputs {
 	o := newOutputs(cfg.Account, cfg.Password, cfg.Database, cfg.URLs, cfg.Program == "mqtt")
-	o.Rate, o.CA = cmp.Or(cfg.Rate, o.Rate), cfg.CA
+	o.Rate, o.CA, o.Version = cmp.Or(cfg.Rate, o.Rate), cfg.CA, cfg.Version()
 	if cfg.CAFile != "" {
 		o.Connection = "\n  tls_ca = " + strconv.Quote(cfg.CAFile)
 	}
@@ -49,7 +54,9 @@ func (cfg config) render() (string, error) { return render(cfg.Program, cfg) }
 // render executes the template with the given name.
 func render(name string, data any) (string, error) {
 	funcs := template.FuncMap{
-		"quote": strconv.Quote, "list": tomlList, "literal": withoutVariables, "restartAdvice": restartAdvice,
+		"quote": strconv.Quote, "list": tomlList, "omitRetained": func() string { return omitRetained },
+		"valueKey": func() string { return split.ValueKey }, "textSuffix": func() string { return split.TextSuffix },
+		"matchGroup": func() string { return split.MatchGroup }, "fieldGroup": func() string { return split.FieldGroup },
 		"report": func() string { return reportName },
 	}
 	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")
@@ -60,19 +67,6 @@ func render(name string, data any) (string, error) {
 	err = parsed.ExecuteTemplate(&text, name, data)
 	return text.String(), err
 }
-
-// restartAdvice returns the remedy for a fault of Telegraf 1.37.2, with prefix before each line. Once a
-// reconnection to the broker has failed, Telegraf acknowledges no more messages. The interval is
-// shorter than the MAX_SILENCE of a new database.
-func restartAdvice(prefix string) string {
-	return prefix + "Telegraf stalls after an outage of the broker until it is restarted. Let systemd do that regularly:\n" +
-		prefix + `  printf '[Service]\nRestart=always\nRuntimeMaxSec=10min\n' | ` +
-		`install -D -m 644 /dev/stdin /etc/systemd/system/telegraf.service.d/tnode.conf && systemctl daemon-reload`
-}
-
-// withoutVariables escapes the dollar signs in quoted TOML. Telegraf replaces ${NAME} by a variable of its
-// environment before it parses the file.
-func withoutVariables(quoted string) string { return strings.ReplaceAll(quoted, "$", `\u0024`) }
 
 func tomlList(texts []string) string {
 	quoted := make([]string, len(texts))

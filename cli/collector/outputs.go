@@ -63,8 +63,9 @@ type outputs struct {
 	URLs                        []string
 	CA                          string // PEM certificates that the file itself holds
 
-	Rate          int  // the metrics a second that it writes while a host is dead
-	MQTT          bool // the file reads from a broker
+	Rate          int     // the metrics a second that it writes while a host is dead
+	MQTT          bool    // the file reads from a broker
+	Version       Version // of Telegraf, if the file reads from a broker
 	Timeout       time.Duration
 	FlushInterval string
 	MinBuffer     int
@@ -133,9 +134,13 @@ func (o outputs) WideBatch() int { return int(float64(o.WideRate()) * o.wideCycl
 func (o outputs) WideBuffer() int { return max(minWideBuffer, o.MinBuffer) }
 
 // Headers returns the HTTP headers of an output with the given rate, as a TOML table. The hosts compare
-// that rate with the actual one, for tnode doctor.
+// that rate and the release of Telegraf with the actual ones, for tnode doctor.
 func (o outputs) Headers(rate int) string {
-	pairs := []string{fmt.Sprintf(`Prefer = "handling=lenient, ceiling=%d"`, rate)}
+	madeFor := noMQTT
+	if o.MQTT {
+		madeFor = o.Version.String()
+	}
+	pairs := []string{fmt.Sprintf(`Prefer = "handling=lenient, ceiling=%d, mqtt=%s"`, rate, madeFor)}
 	for _, name := range slices.Sorted(maps.Keys(o.OtherHeaders)) {
 		pairs = append(pairs, strconv.Quote(name)+" = "+strconv.Quote(o.OtherHeaders[name]))
 	}

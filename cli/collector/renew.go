@@ -3,6 +3,7 @@ package collector
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -19,8 +20,9 @@ const maxFileBytes = 16 << 20
 // Renew replaces the outputs in the Telegraf configuration at path, and writes the next steps to log.
 // It changes nothing in the cluster, and a repetition changes nothing at all.
 //
-// rate must have passed CheckRate. With 0, Renew chooses it by outputs.rateFor.
-func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.Writer) error {
+// rate must have passed CheckRate. With 0, Renew chooses it by outputs.rateFor. With a zero version, it takes the
+// one that the collector reports.
+func Renew(ctx context.Context, c *client.Client, path string, rate int, version Version, log io.Writer) error {
 	before, err := readLimited(path)
 	if err != nil {
 		return err
@@ -29,16 +31,19 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
-	present, offline, err := presentRate(ctx, c, f.outputs)
+	seen, err := observe(ctx, c, f.outputs)
+	if err == nil && f.outputs.MQTT {
+		f.outputs.Version, err = seen.chooseVersion(version)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot renew %s: %w", path, err)
 	}
-	if rate == 0 && offline != "" {
+	if rate == 0 && seen.offline != "" {
 		return fmt.Errorf("cannot renew %s: %s is offline, so the collector's rate is unknown: "+
-			"repeat this command a minute after it is back, or give --rate", path, offline)
+			"repeat this command a minute after it is back, or give --rate", path, seen.offline)
 	}
 
-	f.outputs.Rate = min(cmp.Or(rate, f.outputs.rateFor(present)), f.outputs.highestRate())
+	f.outputs.Rate = min(cmp.Or(rate, f.outputs.rateFor(seen.rate)), f.outputs.highestRate())
 	after, err := f.render()
 	if err != nil {
 		return fmt.Errorf("generate configuration: %w", err)
@@ -52,7 +57,7 @@ func Renew(ctx context.Context, c *client.Client, path string, rate int, log io.
 		}
 		fmt.Fprintf(log, "%s has new outputs. %[1]s.old has the earlier text, and also contains the password.\n", path)
 	}
-	f.advise(log, present)
+	f.advise(log, seen.rate)
 	return nil
 }
 
@@ -92,39 +97,61 @@ func overwrite(path string, before []byte, after string) error {
 	return nil
 }
 
-// presentRate returns the rows a second of the busiest sender that logs in as o does. offline names a data host
-// whose share of them is missing, if any.
-func presentRate(ctx context.Context, c *client.Client, o outputs) (busiest float64, offline string, _ error) {
+// observation is what the cluster knows about the senders of an account.
+type observation struct {
+	rate    float64 // the rows a second of the busiest
+	offline string  // a data host whose share of them is missing, if any
+	oldest  Version // among those that are writing
+}
+
+// chooseVersion returns the release for a file that reads MQTT. flag is zero unless the user has named one.
+func (seen observation) chooseVersion(flag Version) (Version, error) {
+	switch {
+	case flag == 0 && seen.oldest == 0:
+		return 0, errors.New("the collector's release of Telegraf is unknown: " +
+			"run telegraf --version on its machine, and give that number with --telegraf-version")
+	case seen.oldest != 0 && !seen.oldest.OmitsRetained() && flag.OmitsRetained():
+		return 0, fmt.Errorf("the collector runs Telegraf %s, which would refuse a file for %s: "+
+			"upgrade Telegraf first, or omit --telegraf-version", seen.oldest, flag)
+	}
+	return cmp.Or(flag, seen.oldest), nil
+}
+
+// observe describes the senders that log in as o does.
+func observe(ctx context.Context, c *client.Client, o outputs) (seen observation, _ error) {
 	users, err := c.Query(ctx, "SHOW USERS") // also selects a host that responds
 	if err != nil {
-		return 0, "", fmt.Errorf("list accounts: %w", err)
+		return seen, fmt.Errorf("list accounts: %w", err)
 	}
 	if len(rowsOf(users, o.Account)) == 0 {
-		return 0, "", fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
+		return seen, fmt.Errorf("this cluster has no account %s: run the command on a host that the file names", o.Account)
 	}
 
 	status, err := c.Status(ctx, c.EndPoint())
 	if err != nil {
-		return 0, "", fmt.Errorf("list hosts: %w", err)
+		return seen, fmt.Errorf("list hosts: %w", err)
 	}
 	for _, m := range status.Machines {
 		if m.Dnode != 0 && m.State == "offline" {
-			offline = m.Name
+			seen.offline = m.Name
 		}
 	}
 
 	senders, err := c.Query(ctx, "SHOW SENDERS")
 	if err != nil {
-		return 0, "", fmt.Errorf("list senders: %w", err)
+		return seen, fmt.Errorf("list senders: %w", err)
 	}
 	for _, sender := range rowsOf(senders, o.Account) {
 		rate, err := strconv.ParseFloat(sender["rows_per_second"], 64)
 		if err != nil {
-			return 0, "", fmt.Errorf("list senders: %w", err)
+			return seen, fmt.Errorf("list senders: %w", err)
 		}
-		busiest = max(busiest, rate)
+		seen.rate = max(seen.rate, rate)
+		if version, err := ParseVersion(sender["telegraf"]); err == nil && sender["state"] == "active" {
+			seen.oldest = min(cmp.Or(seen.oldest, version), version)
+		}
 	}
-	return busiest, offline, nil
+	return seen, nil
 }
 
 func (f telegrafFile) advise(log io.Writer, present float64) {
@@ -141,6 +168,10 @@ func (f telegrafFile) advise(log io.Writer, present float64) {
 	}
 	if f.outputs.MQTT {
 		fmt.Fprintln(log, f.outputs.brokerAdvice())
+		fmt.Fprintln(log, f.outputs.Version.advice())
+	}
+	if f.outputs.MQTT && !f.outputs.Version.Stalls() {
+		fmt.Fprintf(log, "This release needs no regular restart. On its machine, run: rm -f %s && systemctl daemon-reload\n", restartFile)
 	}
 	fmt.Fprintln(log, "A restart loses Telegraf's backlog, except the messages that a broker keeps. "+
 		"So wait until all hosts are ready and the collector's newest rows have arrived.")

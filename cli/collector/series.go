@@ -18,7 +18,7 @@ const topicTag = "topic"
 // It cannot omit that tag by itself: if two topics had the same other tags, their rows would overwrite each other.
 func (cfg config) checkSeries(ctx context.Context, c *client.Client, log io.Writer) error {
 	m := cfg.MQTT
-	if len(m.Tags) == 0 || slices.Contains(m.Tags, topicTag) {
+	if len(m.TagKeys()) == 0 || m.Split != nil && !m.splitsKey() || slices.Contains(m.Tags, topicTag) {
 		return nil
 	}
 	table := sql.TableName{Database: cfg.Database, Name: m.Measurement}

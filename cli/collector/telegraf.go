@@ -15,6 +15,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/split"
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
@@ -31,13 +32,17 @@ type section struct {
 }
 
 var (
-	sectionStart   = regexp.MustCompile(`(?m)^(?:#.*\n)*[ \t]*\[\[?[ \t]*(\w+(?:\.\w+)?)[ \t]*\].*\n?`)
-	generatedAlias = regexp.MustCompile(`(?m)^\s*alias\s*=\s*"` + aliasPrefix + `.*?(-report)?"`)
-	generatedPass  = regexp.MustCompile(`^(!\()?` + regexp.QuoteMeta(narrowFilter) + `\d+\)?$`)
-	lenient        = regexp.MustCompile(`(?m)^[^#\n]*handling=lenient`)
-	ceiling        = regexp.MustCompile(`ceiling=(\d+)`)
-	windowSetting  = regexp.MustCompile(`(?m)^[ \t]*max_undelivered_messages\s*=.*\n`)
+	sectionStart    = regexp.MustCompile(`(?m)^(?:#.*\n)*[ \t]*\[\[?[ \t]*(\w+(?:\.\w+)?)[ \t]*\].*\n?`)
+	generatedAlias  = regexp.MustCompile(`(?m)^\s*alias\s*=\s*"` + aliasPrefix + `.*?(-report)?"`)
+	generatedPass   = regexp.MustCompile(`^(!\()?` + regexp.QuoteMeta(narrowFilter) + `\d+\)?$`)
+	lenient         = regexp.MustCompile(`(?m)^[^#\n]*handling=lenient`)
+	ceiling         = regexp.MustCompile(`ceiling=(\d+)`)
+	windowSetting   = regexp.MustCompile(`(?m)^[ \t]*max_undelivered_messages\s*=.*\n`)
+	retainedSetting = regexp.MustCompile(`(?m)^[ \t]*omit_retained\s*=.*\n`)
 )
+
+// omitRetained is the line that keeps a dead sensor from seeming alive.
+const omitRetained = "  omit_retained = true # at each connection, the broker sends its retained messages again"
 
 func splitSections(text string) (sections []section) {
 	name, start := "", 0
@@ -276,12 +281,40 @@ func (f telegrafFile) render() (string, error) {
 			}
 			pending = ""
 		case s.name == "inputs.mqtt_consumer":
-			// A smaller window would limit the size of a batch, and so the rate.
-			header := sectionStart.FindString(s.text)
-			text.WriteString(header + f.outputs.Window() + "\n" + windowSetting.ReplaceAllString(s.text[len(header):], ""))
+			text.WriteString(f.renewSubscription(s.text))
+		case strings.HasPrefix(s.name, "processors.") && strings.Contains(s.text, split.MatchGroup):
+			text.WriteString(f.renewDollars(s.text))
 		default:
 			text.WriteString(s.text)
 		}
 	}
 	return strings.TrimRight(text.String(), "\n") + "\n", nil
+}
+
+// renewSubscription returns the text of an input for MQTT with the keys that depend on the outputs and on the release.
+func (f telegrafFile) renewSubscription(text string) string {
+	version := f.outputs.Version
+	header := sectionStart.FindString(text)
+	settings := windowSetting.ReplaceAllString(text[len(header):], "")
+	if !version.Stalls() {
+		header = strings.Replace(header, version.RestartAdvice("# ")+"\n", "", 1)
+	}
+
+	switch {
+	case !version.OmitsRetained():
+		settings = retainedSetting.ReplaceAllString(settings, "")
+	case !retainedSetting.MatchString(settings): // otherwise the user may have chosen false
+		settings = omitRetained + "\n" + settings
+	}
+
+	// A smaller window would limit the size of a batch, and so the rate.
+	return header + f.outputs.Window() + "\n" + f.renewDollars(settings)
+}
+
+// renewDollars replaces the escapes that the release would ignore. Earlier releases understand both kinds.
+func (f telegrafFile) renewDollars(text string) string {
+	if f.outputs.Version.Stalls() {
+		return text
+	}
+	return strings.ReplaceAll(text, earlyDollar, lateDollar)
 }

@@ -9,7 +9,9 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/split"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // released returns a file that release 0.7.0 has printed.
@@ -23,12 +25,15 @@ func released(t testing.TB, program string) string {
 }
 
 // renewed returns text with new outputs, and checks that a repetition changes nothing.
-func renewed(t testing.TB, text string) (string, error) {
+func renewed(t testing.TB, text string) (string, error) { return renewedFor(t, text, DefaultVersion) }
+
+func renewedFor(t testing.TB, text string, version Version) (string, error) {
 	t.Helper()
 	var results [2]string
 	for i := range results {
 		f, err := parseTelegrafFile(text)
 		if err == nil {
+			f.outputs.Version = version
 			text, err = f.render()
 		}
 		if err != nil && i > 0 {
@@ -189,28 +194,31 @@ func FuzzTelegrafFile(plain *testing.F) {
 	})
 }
 
+// A file that is renewed for a later release equals a new one for that release. None has a key that its release refuses.
 func TestSubscriptionSurvivesRenewal(t *testing.T) {
-	const topic = "$share/${USER}/#"
-	for _, omitsTopic := range []bool{false, true} {
+	pattern, _ := split.Parse("$k=$USER/{unit}/{field}")
+	file := func(version Version) string {
 		mqtt := Subscription{
-			Broker: "mqtt://${USER}:1883", Topic: topic, Measurement: "m",
-			Tags: []string{"${USER}"}, NoTopicTag: omitsTopic, TimeKey: "$time", TimeFormat: "${USER}",
+			Broker: "mqtt://${USER}:1883", Topic: "$share/${USER}/#", Measurement: "m", Telegraf: version, Split: pattern,
+			Tags: []string{"${USER}"}, Text: []string{"$a"}, NoTopicTag: true, TimeKey: "$time", TimeFormat: "${USER}",
 		}
 		text, err := config{
 			Options: Options{Account: "a", Database: "d", Program: "mqtt", MQTT: mqtt}, Password: "p", URLs: []string{"http://a:6041"},
 		}.render()
-		if err == nil {
-			text, err = renewed(t, text)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		vtest.Must(t, err)
+		return text
+	}
 
-		if strings.Contains(strings.ReplaceAll(text, "${MQTT_", ""), "$") || !strings.Contains(settingsOf(t, text), topic) {
-			t.Errorf("Telegraf would not read the user's texts as they are:\n%s", text)
-		}
-		if strings.Contains(text, `topic_tag = ""`) != omitsTopic {
-			t.Errorf("with NoTopicTag %t:\n%s", omitsTopic, text)
+	versions := []Version{37, 38, 41}
+	for _, from := range versions {
+		for _, to := range versions {
+			got, err := renewedFor(t, file(from), to)
+			vtest.Must(t, err)
+			hasVariable := strings.Contains(strings.NewReplacer("${MQTT_", "", "$$", "").Replace(got), "$")
+			differs := settingsOf(t, got) != settingsOf(t, file(to)) || strings.Contains(got, "stalls") != to.Stalls()
+			if hasVariable || strings.Contains(got, "omit_retained") != to.OmitsRetained() || from <= to && differs {
+				t.Errorf("from %s to %s: got\n%s\nwant\n%s", from, to, got, file(to))
+			}
 		}
 	}
 }

@@ -25,11 +25,13 @@ type binding struct {
 }
 
 // noColumn returns the error for a field that has values, but no column in s.
-func (h *header) noColumn(s schema, field int) error {
+func (h *fieldList) noColumn(s schema, field int) error {
 	text, name := h.texts[field], h.names[field]
 	switch {
 	case name == tbname:
 		return errors.New("the column tbname needs a super table: omit it with --skip-columns tbname")
+	case field >= h.firstTarget:
+		return fmt.Errorf("the table has no column %.80q: add it with --create", text)
 	case findColumn(s.columns, text) >= 0:
 		return fmt.Errorf("column %q appears twice: add the second with --create, or omit it with --skip-columns %s", text, name)
 	}
@@ -46,7 +48,7 @@ func (s schema) hasDeviceTags() bool {
 
 // binder holds the state of bind.
 type binder struct {
-	*header
+	*fieldList
 	schema schema
 	exact  map[string]int   // the index of each column, by name
 	folded map[string][]int // by name in lower case
@@ -55,13 +57,14 @@ type binder struct {
 }
 
 // bind finds the column of each kept field. A field without a column gets a new one, which has no type yet.
-// All fields try each of these names before any field tries the next:
+// A column of --split has its text as its name, in any case. All other fields try each of these names before any
+// field tries the next:
 //
 //  1. the text itself;
 //  2. the text in another case, or its ownName, unless another text has the same ownName;
 //  3. its plainName, which lacks signs and symbols, unless that may be the column of another text.
-func (h *header) bind(s schema) (bindings []binding, _ error) {
-	b := binder{header: h, schema: s, exact: map[string]int{}, folded: map[string][]int{}, bound: map[int]binding{}}
+func (h *fieldList) bind(s schema) (bindings []binding, _ error) {
+	b := binder{fieldList: h, schema: s, exact: map[string]int{}, folded: map[string][]int{}, bound: map[int]binding{}}
 	b.taken = map[string]bool{s.columns[s.key].Name: true}
 	for i, c := range s.columns {
 		b.exact[c.Name] = i
@@ -76,7 +79,9 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 	}
 	for _, field := range h.kept {
 		text := h.texts[field]
-		if own := ownName(text, field); !sharesOwn[field] {
+		if field >= h.firstTarget {
+			b.takeFolded(field, text)
+		} else if own := ownName(text, field); !sharesOwn[field] {
 			b.takeFolded(field, text)
 			if own != plainName(text, field) || !hasSymbol(text) {
 				b.takeFolded(field, freeName(own, b.taken))
@@ -100,7 +105,7 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 }
 
 // shared returns the kept fields whose name is also that of another text.
-func (h *header) shared(nameOf func(string, int) string) map[int]bool {
+func (h *fieldList) shared(nameOf func(string, int) string) map[int]bool {
 	// Texts without a word, such as % and €, would differ only by their positions. So they share one name here.
 	nameAt := func(field int) string {
 		if text := h.texts[field]; text != "" {
@@ -143,7 +148,9 @@ func (b *binder) takeFolded(field int, name string) {
 		b.take(field, i)
 	}
 	for _, i := range b.folded[strings.ToLower(name)] {
-		b.take(field, i)
+		if milli.MatchString(name) == milli.MatchString(b.schema.columns[i].Name) {
+			b.take(field, i)
+		}
 	}
 }
 
@@ -157,7 +164,15 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 		return nil
 	}
 	text := b.texts[field]
+	if field >= b.firstTarget {
+		b.addNew(field, text)
+		return nil
+	}
 	plain := plainName(text, field)
+	if milli.MatchString(text) && b.isFree(plain) {
+		return fmt.Errorf("the column %s may hold mega, and %.80q has milli: list the table's columns in the order of the file, with %s",
+			plain, text, b.renameFlags)
+	}
 
 	// A column such as a_kwh_2 got its name from the position of its field in some earlier file.
 	mayBeOthers := sharesPlain && (b.isFree(plain) || b.isFree(plain+"_2")) || hasSymbol(text) && b.isFree(plain) && b.isFree(plain+"_2")
@@ -186,13 +201,16 @@ func (b *binder) bindRest(field int, sharesOwn, sharesPlain bool) error {
 	case b.taken[name]:
 		name = spelledName(text, field)
 	}
-	name = freeName(name, b.taken)
-	b.taken[name] = true
-	b.bound[field] = binding{Column: col.Column{Name: name}, field: field, isNew: true}
+	b.addNew(field, freeName(name, b.taken))
 	return nil
 }
 
-func (h *header) describeClash(field int) string {
+func (b *binder) addNew(field int, name string) {
+	b.taken[name] = true
+	b.bound[field] = binding{Column: col.Column{Name: name}, field: field, isNew: true}
+}
+
+func (h *fieldList) describeClash(field int) string {
 	return fmt.Sprintf("%.80q and another header have the same name %.80s: name the columns with %s",
 		h.texts[field], ownName(h.texts[field], field), h.renameFlags)
 }

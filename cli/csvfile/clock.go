@@ -10,9 +10,10 @@ import (
 
 const maxSequences = 1 << 19 // the repeated times of further ones are rejected
 
-// A sequenceKey identifies the lines of one table near one clock change.
+// A sequenceKey identifies the lines of one table, or of one of its signals, near one clock change.
 type sequenceKey struct {
 	table  uint64 // a hash of its name
+	signal uint64 // as in row
 	change int64  // clockChange.At
 }
 
@@ -27,25 +28,25 @@ func (c *csvCodec) noteOrder(r *row) {
 		return
 	}
 	c.repeats = c.repeats || r.repeated
-	key := sequenceKey{r.table, change.At}
+	key := sequenceKey{r.table, r.signal, change.At}
 	if c.sequences[key] == nil {
 		if len(c.sequences) == maxSequences {
 			return
 		}
 		c.sequences[key] = new(clockOrder)
 	}
-	c.sequences[key].Add(change, r.line, r.time, r.repeated)
+	c.sequences[key].Add(change, r.line.Order(), r.time, r.repeated)
 }
 
 // resolveRepeated moves r to the later instant of its repeated time if the order says so. It returns
 // false if the order does not decide.
 func (c *csvCodec) resolveRepeated(r *row) bool {
 	change, _ := changeNear(r.time, c.times.zone, c.times.precision)
-	order := c.sequences[sequenceKey{r.table, change.At}]
+	order := c.sequences[sequenceKey{r.table, r.signal, change.At}]
 	if order == nil {
 		return false
 	}
-	later, known := order.IsLater(r.line)
+	later, known := order.IsLater(r.line.Order())
 	if later && known {
 		r.time += change.Shift
 	}

@@ -7,14 +7,17 @@
 // checkpoint and continues from there. An import then repeats at most one batch, which is harmless,
 // because a row replaces the row with the same timestamp.
 //
-// An import reads its input three times, with bounded memory:
+// An import reads its files three times, with bounded memory:
 //
-//  1. to verify it, and to compute the checksum that identifies it (input.go);
-//  2. to decide how it is written, to infer types, and to check it, before anything is changed (survey.go);
+//  1. to verify them, and to compute the checksum that identifies them (input.go);
+//  2. to decide how they are written, to infer types, and to check them, before anything is changed (survey.go);
 //  3. to store the lines (send.go).
 //
-// The second pass is repeated if it learns something that changes the meaning of earlier lines, and to
-// correct the summary if the host has rejected lines.
+// The second pass is repeated if it learns something that changes the meaning of earlier lines, to compare lines with
+// the same time (conflicts.go), and to correct the summary if the host has rejected lines.
+//
+// This package makes no guess. Package detect makes them all, from the evidence that the second pass gives it.
+// Package record splits the files, package cell converts their fields, and package workbook turns a sheet into CSV.
 package csvfile
 
 import (
@@ -34,7 +37,7 @@ import (
 type Job struct {
 	Client    *client.Client
 	Table     sql.TableName // must include the database; has no name for line protocol
-	Path      string        // of the file; Import also accepts Stdin
+	Path      string        // of the file to export
 	Format    Format
 	Overwrite bool      // replace an existing output file
 	Restart   bool      // discard the progress of an interrupted run

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,87 +13,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
-
-// appendRecord appends fields as Export writes texts with --raw-text.
-func appendRecord(b []byte, fields []Field) []byte {
-	w := csvformat.Writer{Format: csvformat.Format{Delimiter: ',', RawText: true}, Bytes: b}
-	for _, field := range fields {
-		if field.Null {
-			w.Null()
-		} else {
-			w.Text(field.Text)
-		}
-	}
-	w.EndRecord()
-	return w.Bytes
-}
-
-func readAll(t *testing.T, text string) (records []record) {
-	r := newReader(strings.NewReader(text), ',', CSV)
-	for rec, err := r.next(); err == nil; rec, err = r.next() {
-		rec.fields = slices.Clone(rec.fields)
-		records = append(records, rec)
-	}
-	if r.offset != int64(len(text)) {
-		t.Fatalf("consumed %d of %d bytes", r.offset, len(text))
-	}
-	return records
-}
-
-func TestReader(t *testing.T) {
-	for text, want := range map[string]string{
-		"\ufeff\"a\",b\r\n,\"\"\r\n":                  "1:a,b\n2:,\"\"\n",
-		"\"a\r\n\"\"b\"\n5\" pipe,NULL":               "1:\"a\r\n\"\"b\"\n3:\"5\"\" pipe\",\"NULL\"\n",
-		"a\r\"b\rc\"\r\ufeff\"d\"\r\ne":               "1:a\n2:\"b\rc\"\n4:d\n5:e\n",
-		"\"open\na\n\"b\"\n\"open":                    "1:fault\n2:a\n3:b\n4:fault\n",
-		strings.Repeat("x", 3*maxRecordBytes) + "\na": "1:fault\n2:a\n",
-		strings.Repeat(",", maxFields) + "\na":        "1:fault\n2:a\n",
-	} {
-		var got []byte
-		for _, r := range readAll(t, text) {
-			if r.fault != nil {
-				r.fields = []Field{{Text: "fault"}}
-			}
-			got = appendRecord(fmt.Appendf(got, "%d:", r.line), r.fields)
-		}
-		if string(got) != want {
-			t.Errorf("%.40q: got %q, want %q", text, got, want)
-		}
-	}
-}
-
-func TestRecordAcrossBuffers(t *testing.T) {
-	const line = "a,\"b\"\"\r\n\"\r\n"
-	for n := range len(line) + 1 {
-		for _, window := range []int{minWindowBytes, maxRecordBytes} {
-			got := readAll(t, strings.Repeat("x", window-n-2)+"\n"+line+"z")
-			if len(got) != 3 || got[1].text != line || got[1].fault != nil {
-				t.Errorf("split after %d of %d bytes: %+v", n, window, got[1:])
-			}
-		}
-	}
-}
-
-func FuzzRecord(tf *testing.F) {
-	f := fuzz.WithMutations(tf)
-	f.Mutations = 300
-	f.Add("a,\"b\"\"\r\n\"\r\n")
-	f.Add("\ufeff\r")
-	f.Fuzz(func(t *testing.T, text string) {
-		readAll(t, text)
-		want := []Field{{Text: text}, {Null: true}, {Text: text}}
-		line := string(appendRecord(nil, want))
-		sameValue := func(a, b Field) bool { return a.Text == b.Text && a.Null == b.Null }
-		if got := readAll(t, line); len(line) < maxRecordBytes && (len(got) != 1 || !slices.EqualFunc(got[0].fields, want, sameValue)) {
-			t.Errorf("got %+v, want %+v", got, want)
-		}
-	})
-}
 
 // literal converts a field for a database in milliseconds. It returns "" with an error.
 func literal(f Format, text string, c col.Column, zone *time.Location) (string, error) {
@@ -134,7 +56,7 @@ func TestLiteral(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	for typ, cases := range map[col.Type]map[string]string{ // "" means rejected
 		col.TypeTinyInt: {" 7 ": "7", "7,0": "7", "7,5": "", "128": "", "1.000": "", "1--": "", "null": "NULL"},
-		col.TypeFloat:   {"1,5": "1.5", "1.500": "", "NaN": "", "inf": "", "1e39": "", "1_0": "", "0x1p2": ""},
+		col.TypeFloat:   {"1,5": "1.5", "1.500": "", "NaN": "NULL", "inf": "", "1e39": "", "1_0": "", "0x1p2": ""},
 		col.TypeTimestamp: {
 			"2026-07-01 08:00": "1782885600000", "1700000000000": "1700000000000", "46204": "", "now": "",
 			"2026-03-29 02:30": "", "2026-10-25 02:30": "", "2026-10-25 03:00": "1792893600000",
@@ -216,4 +138,9 @@ func TestResumedExportIsCompleteUntilItBegan(t *testing.T) {
 func TestCheckpointFormat(t *testing.T) {
 	b, _ := json.Marshal(checkpoint{identity{"a", "t", "i"}, 1, 2, 3, true, 4, 5, 6, "p1", "2026-03-01T00:00:00.000Z", 0, time.Time{}, time.Time{}})
 	golden.CheckFormat(t, "checkpoint.golden", checkfile.Encode(checkpointMagic, b))
+}
+
+func testTimes(format string, zone *time.Location) timeReader {
+	now := time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)
+	return timeReader{format: format, zone: zone, precision: col.Millisecond, defaultUnit: time.Millisecond, now: now}
 }

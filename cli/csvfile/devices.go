@@ -27,10 +27,11 @@ type device struct {
 	table  uint64 // a hash of name
 	tags   uint64 // as in row
 	target string // the part of an INSERT before the column list
-	clause string // target, and the list of all columns
+	list   string // the column list of its last row
+	clause string // target and list
 	notes  notes
 
-	contents []content // during the survey, for each binding
+	contents []content // during the survey, by field
 
 	key  string  // in csvCodec.devices
 	next *device // of the row that has followed its last row
@@ -79,7 +80,7 @@ func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 	d, err := c.readDevice(fields, false)
 	// If tbname selects the table, the spaces of a tag make no second device, so --raw-text may keep them.
 	keepsTags := c.given.RawText && !c.derivesName
-	hasPadding := func(b binding) bool { return fields[b.field].isPadded() && (!b.isTag || !keepsTags) }
+	hasPadding := func(b source) bool { return fields[b.field].isPadded() && (!b.isTag || !keepsTags) }
 	if slices.ContainsFunc(c.identifying, hasPadding) {
 		// Spaces belong to the tags only if the table has such a series.
 		if err != nil || !c.children.has(d) {
@@ -94,12 +95,12 @@ func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 	}
 
 	if c.surveying {
-		d.contents = make([]content, len(c.bindings))
+		d.contents = make([]content, len(c.header.texts))
 		c.children.noteName(d)
 	}
 
 	const overhead = 256
-	c.deviceBytes += len(key) + len(d.clause) + len(d.contents) + overhead
+	c.deviceBytes += len(key) + 2*len(d.target) + len(c.shape.list) + len(d.contents) + overhead
 	if c.deviceBytes > maxDeviceBytes {
 		clear(c.devices)
 		c.deviceBytes = 0
@@ -150,8 +151,7 @@ func (c *csvCodec) readDevice(fields []Field, trims bool) (_ *device, err error)
 		child := sql.TableName{Database: c.Table.Database, Name: d.name}
 		target = " " + child.String() + " USING" + target + " (" + strings.Join(names, ",") + ") TAGS (" + tags + ")"
 	}
-	d.clause = target + c.allColumns
-	d.target = d.clause[:len(target)]
+	d.target = target
 	return d, nil
 }
 
@@ -265,7 +265,7 @@ func (c *csvCodec) fetchTags(ctx context.Context) error {
 			}
 			label := schemaless.Label{Name: tag.Name, Value: c.tagText(cells[i+1], tag)}
 			all = append(all, label)
-			if slices.ContainsFunc(c.identifying, func(b binding) bool { return b.Name == tag.Name }) {
+			if slices.ContainsFunc(c.identifying, func(b source) bool { return b.Name == tag.Name }) {
 				inFile = append(inFile, label)
 			}
 		}

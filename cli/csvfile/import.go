@@ -25,8 +25,8 @@ const previewRows = 5
 
 // codec converts and sends the records of one Syntax.
 type codec interface {
-	// open begins a pass over the file. It returns a reader after the header.
-	open(context.Context) (*reader, error)
+	// open returns a reader after the header of a file. A pass begins with file 0.
+	open(ctx context.Context, file int) (*reader, error)
 	// convert appends the rows of a record, valid or not. An error stops the import.
 	convert(record, []row) ([]row, error)
 	// send stores rows, whose clauses and values are in request. If the host blames a row without naming
@@ -34,8 +34,8 @@ type codec interface {
 	send(ctx context.Context, rows []*row, request []byte) (fault, err error)
 	// headings returns the first rows of the table that a dry run prints.
 	headings() [][]string
-	// duplicateAdvice explains what happens to lines with the same table and timestamp.
-	duplicateAdvice() string
+	// separator returns the name of a column that tells apart the lines with the same table and timestamp, or "".
+	separator() string
 }
 
 // importer is the state of one call of Import.
@@ -48,11 +48,17 @@ type importer struct {
 	out     *output // the rejected lines; nil in a dry run
 
 	// prepare sets these fields.
-	reading
-	db    database
-	times timeReader
-	cells cellReader
-	codec codec
+	db        database
+	times     timeReader
+	cells     cellReader
+	codec     codec
+	decisions []string   // about the files, besides Job.Format
+	zone      statedZone // by the header
+	isWide    bool       // no row sends its NULLs; see sql.NarrowColumns
+	merges    bool       // likewise, because one line has a value where another line of its row has none
+	conflict  error      // two lines give one cell different values
+
+	comparison *comparison // the codec adds the cells of each row to it, unless it is nil
 
 	preview [][]string // the first valid rows; nil unless a dry run collects them
 	sending bool       // the codec sets the clauses and values of rows
@@ -62,7 +68,7 @@ type importer struct {
 
 // row is a converted line, or with --columns-as one value of a line.
 type row struct {
-	line  int64
+	line  Line
 	text  string // of the line
 	fault error  // the reason to reject it
 
@@ -72,7 +78,7 @@ type row struct {
 	time    int64  // in the precision of the database
 	table   uint64 // a hash of the name of its child table
 	tags    uint64 // a hash of its tags, unless they determine the table
-	columns uint64 // a hash of the columns that it writes, if those differ between rows
+	signal  uint64 // with --split, a hash of its {field}; rows that differ in it share no cell
 	content uint64 // a hash that is equal for copies of a line
 	group   int32  // in its batch
 
@@ -81,30 +87,7 @@ type row struct {
 	repeated      bool // the zone repeats its time; see clock.go
 	disprovesZone bool // it has a value at a time that the zone skips
 	omittedNull   bool // values lacks a column that is NULL in the record
-}
-
-// notes holds what the summary should mention about some fields.
-type notes struct {
-	unguarded        int32 // the texts that have lost an apostrophe
-	truncated, local bool  // as in timestamp, for any time
-	shifted          bool  // likewise
-	garbled          bool  // a text has bytes that the encoding lacks
-	nullText         bool  // a text is the word NULL without quotes
-	trimmed          bool  // a tag has lost spaces
-}
-
-func (n *notes) merge(other notes) {
-	n.unguarded += other.unguarded
-	n.truncated = n.truncated || other.truncated
-	n.local = n.local || other.local
-	n.shifted = n.shifted || other.shifted
-	n.garbled = n.garbled || other.garbled
-	n.nullText = n.nullText || other.nullText
-	n.trimmed = n.trimmed || other.trimmed
-}
-
-func (n *notes) noteTime(ts timestamp) {
-	n.merge(notes{truncated: ts.truncated, local: ts.local, shifted: ts.shifted})
+	isEmpty       bool // it is a signal without a value, and is dropped
 }
 
 // setTime sets the timestamp of r.
@@ -117,19 +100,23 @@ func contentOf(line string) uint64 { return xxhash.Sum64String(strings.TrimSpace
 
 // describeFault returns the fault of r for the terminal.
 func (r *row) describeFault() error {
-	return fmt.Errorf("line %d: %s", r.line, screen.Printable(r.fault.Error()))
+	return fmt.Errorf("line %v: %s", r.line, screen.Printable(r.fault.Error()))
 }
 
-// Import stores the lines of j.Path, and prints a summary. It writes the lines that cannot be stored to
-// the file o.Rejects, and then returns ErrRejected. It changes nothing if the file is ambiguous, or if most
-// of its lines would overwrite each other. o must pass Check. A zero j.Format.Delimiter is detected.
+// Import stores the lines of the files at o.Paths, and prints a summary. It writes the lines that cannot be stored to
+// the file o.Rejects, and then returns ErrRejected. It changes nothing if a file is ambiguous, or if two lines give one
+// cell different values. o must pass Check. A zero j.Format.Delimiter is detected.
 func Import(ctx context.Context, j Job, o Options) (err error) {
 	m := &importer{Job: j, Options: o, given: j.Format}
 	defer m.summary.keys.close()
-	if m.in, err = openInput(ctx, j.Path, o.Rejects, o.Encoding); err != nil {
+	if m.in, err = openInput(ctx, o, j.Format); err != nil {
 		return err
 	}
-	defer m.in.file.Close()
+	defer m.in.close()
+	if skipped := m.in.skipped; len(skipped) > 0 {
+		fmt.Fprintf(j.Log, "Skipping %s: %.300s. To import one, unpack the archive.\n",
+			screen.Count(len(skipped), "file"), strings.Join(skipped, ", "))
+	}
 
 	created, err := m.prepare(ctx)
 	if err != nil {
@@ -142,26 +129,38 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 	m.out, err = j.openOutput(o.Rejects, identity{
 		Arguments: m.describeReading(),
 		Table:     created,
-		Input:     fmt.Sprintf("%d %08x", m.in.size, m.in.crc),
+		Input:     fmt.Sprintf("%d %08x", m.in.size, m.in.crc.Sum32()),
 	})
 	if err != nil {
 		return err
 	}
 	defer m.out.close()
 
-	err = m.run(ctx)
-	if errors.Is(err, errTooManyRejects) {
+	switch err := m.run(ctx); {
+	case errors.Is(err, errTooManyRejects):
 		return err
-	}
-	if err != nil {
+	case errors.Is(err, errChanged):
+		return fmt.Errorf("the import is incomplete: %w: copy the file, and import the copy, or repeat the command with --restart", err)
+	case err != nil:
 		return fmt.Errorf("the import is incomplete; the same command resumes it: %w", err)
 	}
 
 	fmt.Fprint(j.Log, m.report("Imported"))
-	if m.out.Rejected > 0 {
-		return fmt.Errorf("%w %s: see %s", ErrRejected, screen.Count(m.out.Rejected, "line"), o.Rejects)
+	if m.out.Rejected == 0 {
+		return nil
 	}
-	return nil
+	err = fmt.Errorf("%w %s: see %s", ErrRejected, screen.Count(m.out.Rejected, "line"), o.Rejects)
+	if fault := m.summary.faults.commonest(); fault != nil {
+		return fmt.Errorf("%w; the commonest fault is that of %w", err, fault)
+	}
+	return err
+}
+
+// describeReading returns the arguments and decisions that must be unchanged for an import to resume.
+func (m *importer) describeReading() string {
+	format := m.Format
+	format.RawText = m.summary.unguarded == 0
+	return strings.Join(append([]string{"import " + m.target(), format.String(), m.Options.describe()}, m.decisions...), ", ")
 }
 
 // target names the table, or the database of line protocol.
@@ -170,37 +169,6 @@ func (m *importer) target() string {
 		return quoteName(m.Table.Database)
 	}
 	return m.Table.String()
-}
-
-// openReader returns a reader after the first lines of the input. It passes them to skipped, unless that is nil.
-func (m *importer) openReader(ctx context.Context, lines int64, skipped func(record)) (*reader, error) {
-	content, err := m.in.open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	r := newReader(content, m.Format.Delimiter, m.Syntax)
-	for r.lines < lines && r.offset < m.in.size {
-		rec, err := r.skipLine(nil)
-		if err != nil || rec.text == "" {
-			return nil, cmp.Or(err, io.ErrUnexpectedEOF)
-		}
-		if skipped != nil {
-			skipped(rec)
-		}
-	}
-	return r, nil
-}
-
-// readLine appends the rows of the next record.
-func (m *importer) readLine(r *reader, rows []row) ([]row, error) {
-	rec, err := r.next()
-	if err != nil {
-		return rows, cmp.Or(m.in.checkUnchanged(), fmt.Errorf("read %s: %w", m.in.name, err))
-	}
-	if rows, err = m.codec.convert(rec, rows); err != nil {
-		return rows, m.refuse(err)
-	}
-	return rows, nil
 }
 
 // checkKeep returns the fault of an expired row. The host would need two requests to reject each.
@@ -221,17 +189,17 @@ func (m *importer) dryRun(ctx context.Context) error {
 		return err
 	}
 	s := &m.summary
-	if err := s.findConflicts(); err != nil {
+	if err := s.findDuplicates(); err != nil {
 		return err
 	}
 
 	var page screen.Page
 	page.Table(append(m.codec.headings(), m.preview...))
 	fmt.Fprintf(m.Log, "%s\n%s", page.String(), m.report("Would import"))
-	if err := m.checkCollisions(); err != nil || s.rejected == 0 {
-		return err
+	if m.conflict != nil || s.rejected == 0 {
+		return m.conflict
 	}
-	return fmt.Errorf("%s would be %w, such as %w", screen.Count(s.rejected, "line"), ErrRejected, s.firstFault)
+	return fmt.Errorf("%s would be %w, such as %w", screen.Count(s.rejected, "line"), ErrRejected, s.faults.commonest())
 }
 
 // run stores the lines after the checkpoint, and leaves the summary of all runs in m.summary.
@@ -256,25 +224,31 @@ func (m *importer) recount(ctx context.Context) error {
 	defer f.Close()
 
 	rejects := bufio.NewReader(f)
-	var next int64 // the line of the next rejected row, unless that has yet to be read
+	var next int64 // the Line.Order of the next rejected row, unless that has yet to be read
 	err = m.survey(ctx, allLines, func(r *row) (rejected bool, err error) {
-		for err == nil && next < r.line {
-			next, err = parseRejectedLine(rejects)
+		for err == nil && next < r.line.Order() {
+			next, err = parseRejectedLine(rejects, len(m.in.files) > 1)
 		}
-		rejected = next == r.line
+		rejected = next == r.line.Order()
 		if rejected {
 			next = 0
 		}
 		return rejected, err
 	})
-	return cmp.Or(err, m.summary.findConflicts())
+	return cmp.Or(err, m.summary.findDuplicates())
 }
 
-// parseRejectedLine consumes one record of the rejected lines, which may exceed maxRecordBytes, and
-// returns the number at its start. That is 0 for the header, and math.MaxInt64 after the last record.
-func parseRejectedLine(in *bufio.Reader) (int64, error) {
-	start, _ := in.Peek(len("9223372036854775807")) // ReadByte reports an error
-	line, _ := strconv.ParseInt(leadingDigits(string(start), len(start)), 10, 64)
+// parseRejectedLine consumes one record of the rejected lines, which may exceed maxRecordBytes, and returns the Line.Order
+// that its first cells give. That is 0 for the header, and math.MaxInt64 after the last record.
+func parseRejectedLine(in *bufio.Reader, hasFiles bool) (int64, error) {
+	start, _ := in.Peek(2 * len("9223372036854775807,")) // ReadByte reports an error
+	number := leadingDigits(string(start), len(start))
+	line, _ := strconv.ParseInt(number, 10, 64)
+	if hasFiles && line > 0 && len(number) < len(start) {
+		file, _ := strconv.ParseInt(leadingDigits(string(start[len(number)+1:]), len(start)), 10, 64)
+		line += (file - 1) * LinesPerFile
+	}
+
 	for quoted := false; ; {
 		switch b, err := in.ReadByte(); {
 		case errors.Is(err, io.EOF):

@@ -3,7 +3,6 @@ package csvfile
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -21,24 +20,32 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
-// newTestImporter returns an importer without a client, for a database in milliseconds.
+// newTestImporter returns an importer without a client, for a database in milliseconds. It reads content, and then o.Paths.
 func newTestImporter(t *testing.T, content []byte, o Options) (*importer, error) {
-	path := filepath.Join(t.TempDir(), "f")
-	os.WriteFile(path, content, 0o600)
+	path := writeFile(t, "f", string(content))
 	m := &importer{Job: Job{Table: sql.TableName{Database: "d", Name: "t"}, Log: io.Discard}, Options: o}
-	m.times = testTimes(o.TimeFormat, cmp.Or(o.Zone, time.UTC))
-	m.db = database{precision: col.Millisecond, zone: time.UTC}
-	m.Rejects = path + ".rejected"
+	m.db = database{precision: col.Millisecond, zone: time.UTC, now: time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)}
+	m.setZone(statedZone{})
+	m.Paths, m.Rejects = append([]string{path}, o.Paths...), path+".rejected"
 	t.Cleanup(func() { m.summary.keys.close() })
 	var err error
-	if m.in, err = openInput(t.Context(), path, path+".rejected", o.Encoding); err == nil {
-		t.Cleanup(func() { m.in.file.Close() })
+	if m.in, err = openInput(t.Context(), m.Options, Format{}); err == nil {
+		t.Cleanup(m.in.close)
 	}
 	return m, err
+}
+
+// writeFile returns the path of a new file.
+func writeFile(t *testing.T, name, content string) string {
+	path := filepath.Join(t.TempDir(), name)
+	vtest.Must(t, os.WriteFile(path, []byte(content), 0o600))
+	return path
 }
 
 // dryCreate returns the output of --create --dry-run, followed by its error.
@@ -58,7 +65,14 @@ func dryCreate(t *testing.T, content []byte, o Options) (string, error) {
 
 func TestInfer(t *testing.T) {
 	const day = "2026-03-01"
-	column := func(values ...string) string { return "ts,v\n" + day + "," + strings.Join(values, "\n"+day+",") }
+	column := func(values ...string) string {
+		var file strings.Builder
+		file.WriteString("ts,v")
+		for i, value := range values {
+			fmt.Fprintf(&file, "\n%s %s,%s", day, time.Unix(int64(i), 0).UTC().Format(time.TimeOnly), value)
+		}
+		return file.String()
+	}
 	bySignal := Options{Tags: []string{"signal"}}
 	signals := func(flow string, states ...string) string {
 		file := "ts,signal,v\n" + day + ",FT01," + flow
@@ -86,7 +100,16 @@ func TestInfer(t *testing.T) {
 		{file: column("NULL", `"NULL"`), options: Options{Nulls: []string{"NULL"}}, want: "has no values"},
 		{file: column(`"1"`, `"NULL"`), want: "v DOUBLE"},
 		{file: column("1", "A1", "B2"), want: "v VARCHAR(16))"},
-		{file: column("NaN", "NaN", "1.5"), want: `line 2 has "NaN" among numbers`},
+		{file: column("NaN", "NaN", "1.5"), want: `Assuming no value in 2 cells such as "NaN" in line 2.`},
+		{file: column("inf", "1.5"), want: "use --null 'inf'"},
+		{file: column("+ 9.5", "- 1.5"), want: " -1.5\n"},
+		{file: column("+020", "-005"), want: " -5\n"},
+		{file: column("020", "-005"), want: " 20\n"},
+		{file: column("020", "019.5"), want: " 20\n"},
+		{file: column("Bad Input", "I/O Timeout", "Bad Input", "9"), want: "use --null 'Bad Input' --null 'I/O Timeout'"},
+		{file: column("E01", "E02", "E01", "9.5"), want: "among numbers"},
+		{file: column("Auto", "Hand", "Auto", "0"), options: Options{Text: []string{"V"}}, want: "Would import 4 rows"},
+		{file: column(append(strings.Fields("a b c d e f g h"), "1.5")...), want: "Would import 9 rows"},
 		{file: column("NA", "1.5"), options: Options{Nulls: []string{"NA"}}, want: "v DOUBLE"},
 		{file: column("1", `"1,5"`), want: "Assuming decimal commas"},
 		{file: column("1", `"1,315"`), want: "--decimal-comma if it has three decimals, or --decimal-comma=false if it is 1315"},
@@ -111,7 +134,7 @@ func TestInfer(t *testing.T) {
 		{file: "ts,FT01,P1,P2\n" + day + ",9.5,Run,Fault", options: Options{ColumnsAs: "signal"}, want: "with --true"},
 		{file: column("192.168.100.200"), want: "v VARCHAR(16)"},
 		{file: column("NaN", "NaN"), want: "use --null 'NaN'"},
-		{file: column("NaN", "n/a", "-", "1"), want: "use --null 'NaN' --null 'n/a' --null '-'"},
+		{file: column("NaN", "n/a", "-", "1"), want: "no value in 3 cells"},
 		{file: column("9 kWh", "10 kWh"), want: "without units"},
 		{file: column("9%", "10%"), want: "without units"},
 		{file: column("$9.50", "−3", "21.5°C"), want: "without units"},
@@ -263,14 +286,6 @@ func TestGzipBombNeedsLittleMemory(t *testing.T) {
 	}
 }
 
-func TestTaosQuotes(t *testing.T) {
-	fields, _, err := parseRecord(nil, "'it's, \"\"a\"\"\nb','',NULL,\"c\"\"\",'d'\r\n", ',', Taos)
-	want := []Field{{Text: "it's, \"\"a\"\"\nb", quoted: true}, {quoted: true}, {Text: "NULL"}, {Text: `c"`, quoted: true}, {Text: "d", quoted: true}}
-	if err != nil || !slices.Equal(fields, want) {
-		t.Errorf("got %+v and %v", fields, err)
-	}
-}
-
 // The records of line protocol cover the input, and a valid one is a single point.
 func FuzzLines(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
@@ -297,13 +312,15 @@ func FuzzRejectedLines(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Add("a\"\n12,b")
 	f.Fuzz(func(t *testing.T, text string) {
-		var file []byte
+		w := csvformat.Writer{Delimiter: ','}
 		for _, line := range []string{"line", "7", "9"} {
-			file = appendRecord(file, []Field{{Text: line}, {Text: text}})
+			w.Plain(line)
+			w.Text(text)
+			w.EndRecord()
 		}
-		in := bufio.NewReader(bytes.NewReader(file))
+		in := bufio.NewReader(bytes.NewReader(w.Bytes))
 		for _, want := range []int64{0, 7, 9, math.MaxInt64} {
-			if got, err := parseRejectedLine(in); got != want || err != nil {
+			if got, err := parseRejectedLine(in, false); got != want || err != nil {
 				t.Fatalf("got %d and %v, want %d", got, err, want)
 			}
 		}
@@ -323,11 +340,11 @@ func FuzzDuplicates(tf *testing.F) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		distinct := map[string]bool{}
 		for i := range int64(lines) {
-			r := &row{line: i + 1, table: random.Uint64N(4) * (math.MaxUint64 / 5), time: random.Int64N(60) - 30}
+			r := &row{line: Line{Number: i + 1}, table: random.Uint64N(4) * (math.MaxUint64 / 5), time: random.Int64N(60) - 30}
 			distinct[fmt.Sprint(r.table, " ", r.time)] = true
 			s.add(r)
 		}
-		if err := s.findConflicts(); err != nil || int(s.duplicates.count) != int(lines)-len(distinct) {
+		if err := s.findDuplicates(); err != nil || int(s.duplicates.count) != int(lines)-len(distinct) {
 			t.Errorf("got %+v and %v, want %d", s.duplicates, err, int(lines)-len(distinct))
 		}
 	})
@@ -358,7 +375,7 @@ func TestEncodings(t *testing.T) {
 			t.Errorf("%q as %q: got %s\nwant %s", c.file, c.encoding, got, c.want)
 		}
 	}
-	if m, err := newTestImporter(t, []byte(little), Options{}); err != nil || m.in.endsMidLine {
+	if m, err := newTestImporter(t, []byte(little), Options{}); err != nil || m.in.files[0].endsMidLine {
 		t.Errorf("the final line feed of UTF-16 was not found: %v", err)
 	}
 }
@@ -470,15 +487,23 @@ func TestBind(t *testing.T) {
 		{"a_kwh,a_kwh_2", "A- (kWh)", "refused"},
 		{"a_kwh,a_kwh_2", "A+ (kWh),A- (kWh)", "refused"},
 		{"a_kwh,a_kwh_2", "a_kwh_2,a_kwh", "a_kwh_2 a_kwh"},
-		{"", "Cost ($),Cost (€),Level (%)", "Cost ($)* Cost (€)* level*"},
+		{"", "Cost ($),Cost (€),Level (%)", "cost_dollar* cost_euro* level*"},
+		{"cost_dollar", "Cost (€)", "cost_euro*"},
+		{"cost_u20b9", "Cost (₩)", "cost_u20a9*"},
+		{"cost", "Cost (€)", "cost"},
+		{"t_c", "T (℉)", "t_f*"},
+		{"p_milli_w", "P (MW)", "p_mw*"},
+		{"p_milli_w,p_mw", "P (MW),P (mW),I (mA)", "p_mw p_milli_w i_ma*"},
+		{"p_mw", "P (mW)", "refused"},
+		{"P (mW)", "P (MW)", "p_mw*"},
 		{"Cost ($),Cost (€)", "Cost (€)", "Cost (€)"},
 		{"cost,cost_2", "Cost (€)", "refused"},
 		{"level,level_2", "Level (%) 2,Level (%)", "level_2 level"},
 		{"P (mW),P (MW)", "P (MW)", "P (MW)"},
-		{"P (mW)", "P (MW),P (mW)", "P (MW)* P (mW)"},
+		{"P (mW)", "P (MW),P (mW)", "p_mw* P (mW)"},
 		{"v,v_2", "v,v", "v v_2"},
 		{"line2_temp", "Line2.Temp", "line2_temp"},
-		{"", "%,€,", "%* €* column3*"},
+		{"", "%,€,", "column1* euro* column3*"},
 		{"%,€", "€", "€"},
 		{"column1,column2", "€,%", "refused"},
 		{"column1,v", "#,v", "column1 v"},
@@ -489,8 +514,8 @@ func TestBind(t *testing.T) {
 		for _, name := range strings.FieldsFunc(c.table, func(r rune) bool { return r == ',' }) {
 			columns = append(columns, col.Column{Name: name})
 		}
-		h, _ := newHeader(layout{header: parseHeaderFlag(c.header, ',')}, Options{}, &cellReader{})
-		bindings, err := h.bind(newSchema(columns, nil))
+		h, _ := newHeader(layout{header: parseHeaderFlag(c.header, ',')}, Flags{}, &cellReader{})
+		bindings, err := (&fieldList{header: h, firstTarget: h.width}).bind(newSchema(columns, nil))
 		var got []string
 		for _, b := range bindings {
 			got = append(got, b.Name+strings.Repeat("*", count(b.isNew)))
@@ -515,37 +540,11 @@ func TestClusterZoneMakesTimesAmbiguous(t *testing.T) {
 	} {
 		m, err := newTestImporter(t, []byte("ts,due\n"+line), Options{Create: true, DryRun: true})
 		if err == nil {
-			m.db.zone, m.times.rival = london, london
+			m.db.zone = london
 			err = newCSVCodec(m).createTable(t.Context())
 		}
 		if strings.Contains(fmt.Sprint(err), "--timezone Europe/London") != isRefused {
 			t.Errorf("%s: got %v", line, err)
-		}
-	}
-}
-
-func TestLinesOfLineProtocol(t *testing.T) {
-	for file, want := range map[string]string{
-		"m,t=a\rb v=1 1\nm v=2 2\r\n":                        "m,t=a\rb v=1 1\n|m v=2 2\r\n",
-		"m s=\"a\n\",t=\"\n\n\" 1\nm s=\"b 2\nm s=\"c\" 3\n": "m s=\"a\n\",t=\"\n\n\" 1\n|m s=\"b 2\n|m s=\"c\" 3\n",
-		"m s=\"a\rb\" 1\rm v=2 2\r":                          "m s=\"a\rb\" 1\r|m v=2 2\r",
-		"m v=1 1\rbad\rm v=2 2\r":                            "m v=1 1\r|bad\r|m v=2 2\r",
-		"m s=L\"a\\\"\nb\" 1\nm v=2 2":                       "m s=L\"a\\\"\nb\" 1\n|m v=2 2",
-	} {
-		var got []string
-		r := newReader(strings.NewReader(file), ',', LineProtocol)
-		for rec, err := r.next(); err == nil; rec, err = r.next() {
-			got = append(got, rec.text)
-		}
-		if strings.Join(got, "|") != want {
-			t.Errorf("%q: got %q", file, got)
-		}
-	}
-
-	// Otherwise each invalid line would cost a copy of the reader's largest window.
-	for _, invalid := range []string{"m s=\"a\",v=n/a 1\n", "m s=\"a 1\n", "m s=\"a\",t=\"b 1\n", "bad\r"} {
-		if _, n, _ := splitLine(nil, strings.Repeat(invalid, 10_000)); n > 2*len(invalid) {
-			t.Errorf("%q: examined %d bytes", invalid, n)
 		}
 	}
 }
@@ -583,14 +582,6 @@ func TestSkippedHourRefusesTheFile(t *testing.T) {
 		out, err := dryCreate(t, []byte(file), c.options)
 		if refused := !errors.Is(err, ErrRejected); refused != c.refused || !strings.Contains(out, refusal) {
 			t.Errorf("%+v: got %s", c, out)
-		}
-	}
-}
-
-func TestWorkbookIsNamed(t *testing.T) {
-	for _, file := range []string{"PK\x03\x04\x14\x00\xff", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1"} {
-		if out, err := dryCreate(t, []byte(file), Options{}); !strings.Contains(fmt.Sprint(out, err), "save the sheet as CSV") {
-			t.Errorf("%q: got %s and %v", file, out, err)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash"
 	"hash/crc32"
 	"io"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
 
@@ -28,26 +30,43 @@ const Stdin = "-"
 // These bytes begin files that are not text.
 const (
 	gzipMagic = "\x1f\x8b"
-	zipMagic  = "PK\x03\x04" // also of .xlsx and .ods
+	zipMagic  = "PK\x03\x04" // also of workbooks
 	xlsMagic  = "\xd0\xcf\x11\xe0"
 )
 
-// input is the file of an import. It can be read many times, so standard input is first copied to a
-// temporary file.
+// maxFiles limits the files of one import, including those in archives and the sheets of workbooks.
+const maxFiles = 10_000
+
+// input is the files of an import. Each can be read many times, so standard input is first copied to a temporary file.
+// An input must be closed.
 type input struct {
-	name       string // for messages
-	file       *os.File
-	opened     os.FileInfo // of file, at the start
-	compressed bool
-	encoding   encoding.Encoding // unless the file has a byte order mark; nil for UTF-8
+	name    string // for messages
+	files   []*inputFile
+	skipped []string // the members of archives that are not read
+	opened  []*os.File
+
+	encoding    encoding.Encoding // of a file without a byte order mark; nil for UTF-8
+	rejects     string            // see createTemp
+	hasWorkbook bool
+
+	// These fields describe the content of all files, one after the other.
+	size       int64
+	crc        hash.Hash32
+	compressed bool // some file is
+}
+
+// inputFile is one text of an input.
+type inputFile struct {
+	File
+	raw      func() (io.Reader, error) // from its start
+	hasGrown func() bool               // nil unless another program may append to it
+	encoding encoding.Encoding
+	isGzip   bool
 
 	// These fields describe the content that open returns.
 	size        int64
-	crc         uint32
 	endsMidLine bool // the final line feed is missing, and no gzip trailer vouches for the end
 }
-
-const encodingAdvice = "name the file's encoding, such as --encoding windows-1252, shift_jis or utf-16le"
 
 // findEncoding looks up the value of --encoding among the names of browsers and of IANA. It returns nil
 // for UTF-8, whose bytes are stored unchanged.
@@ -65,27 +84,97 @@ func findEncoding(name string) (encoding.Encoding, error) {
 	return found, nil
 }
 
-// openInput opens path and reads it once. A damaged or truncated gzip file therefore fails before any
-// of its lines is stored. The caller must close the input's file.
-func openInput(ctx context.Context, path, rejects, encodingName string) (in *input, err error) {
-	in = &input{name: path}
-	if in.encoding, err = findEncoding(encodingName); err != nil {
+// openInput opens the files at o.Paths, and reads each once. A damaged or truncated archive therefore fails before any
+// line is stored. format applies to workbooks.
+func openInput(ctx context.Context, o Options, format Format) (_ *input, err error) {
+	in := &input{rejects: o.Rejects, crc: crc32.NewIEEE()}
+	defer func() {
+		if err != nil {
+			in.close()
+		}
+	}()
+	if in.encoding, err = findEncoding(o.Encoding); err != nil {
 		return nil, err
 	}
-	if path == Stdin {
-		in.name = "standard input"
-		in.file, err = copyStdin(ctx, rejects)
-	} else {
-		in.file, err = openRegular(path, rejects)
+	for _, path := range o.Paths {
+		if err := in.addPath(ctx, path, sheetOptions{o.Sheets, format}); err != nil {
+			return nil, err
+		}
 	}
+	if len(o.Sheets) > 0 && !in.hasWorkbook {
+		return nil, errors.New("--sheet needs a workbook, which is a file such as meters.xlsx")
+	}
+
+	in.name = in.files[0].Name
+	if len(in.files) > 1 {
+		in.name = fmt.Sprintf("the %d files", len(in.files))
+	}
+	return in, nil
+}
+
+func (in *input) close() {
+	for _, f := range in.opened {
+		f.Close()
+	}
+}
+
+// addPath adds the text at path, or the texts in it.
+func (in *input) addPath(ctx context.Context, path string, sheets sheetOptions) (err error) {
+	var f *os.File
+	if path == Stdin {
+		path = "standard input"
+		if f, err = in.spool(cancellable{ctx, stdinReader{}}); err != nil {
+			return fmt.Errorf("copy standard input to a temporary file: %w", err)
+		}
+	} else {
+		if f, err = openRegular(path, in.rejects); err != nil {
+			return err
+		}
+		in.opened = append(in.opened, f)
+	}
+
+	s, err := newSnapshot(f)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	if start, _ := bufio.NewReader(s.open()).Peek(len(zipMagic)); string(start) == zipMagic { // add reports an error
+		return in.addArchive(ctx, path, s, sheets)
+	}
+	return in.add(ctx, &inputFile{Name: path, raw: s.reader, hasGrown: s.hasGrown, encoding: in.encoding})
+}
+
+// spool copies r to a temporary file.
+func (in *input) spool(r io.Reader) (*os.File, error) {
+	f, err := createTemp(in.rejects)
 	if err != nil {
 		return nil, err
 	}
-	if err := in.measure(ctx); err != nil {
-		in.file.Close()
-		return nil, fmt.Errorf("read %s: %w", in.name, err)
+	in.opened = append(in.opened, f)
+	_, err = io.Copy(f, r)
+	return f, err
+}
+
+// add measures f, and appends it to in.files.
+func (in *input) add(ctx context.Context, f *inputFile) error {
+	if len(in.files) == maxFiles {
+		return fmt.Errorf("an import may have %d files: divide them among several commands", maxFiles)
 	}
-	return in, nil
+	f.Index, f.Name = len(in.files), screen.Printable(f.Name)
+	if err := f.measure(ctx, in.crc); err != nil {
+		return fmt.Errorf("read %s: %w", f.Name, err)
+	}
+	in.files = append(in.files, f)
+	in.size += f.size
+	in.compressed = in.compressed || f.isGzip
+	return nil
+}
+
+// line returns the Line that has the given Order.
+func (in *input) line(order int64) Line {
+	if len(in.files) == 1 {
+		return Line{Number: order}
+	}
+	return Line{Number: order % LinesPerFile, File: &in.files[order/LinesPerFile].File}
 }
 
 func openRegular(path, rejects string) (*os.File, error) {
@@ -114,18 +203,6 @@ func createTemp(rejects string) (*os.File, error) {
 	if err := os.Remove(f.Name()); err != nil {
 		f.Close()
 		return nil, err
-	}
-	return f, nil
-}
-
-func copyStdin(ctx context.Context, rejects string) (*os.File, error) {
-	f, err := createTemp(rejects)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := io.Copy(f, cancellable{ctx, stdinReader{}}); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("copy standard input to a temporary file: %w", err)
 	}
 	return f, nil
 }
@@ -159,38 +236,40 @@ func (c cancellable) Read(b []byte) (int, error) {
 	return c.Reader.Read(b)
 }
 
-// measure sets the fields that describe the content of the file.
-func (in *input) measure(ctx context.Context) (err error) {
-	if in.opened, err = in.file.Stat(); err != nil {
+// measure sets the fields that describe the content of the file, and writes the content to sum.
+func (f *inputFile) measure(ctx context.Context, sum io.Writer) error {
+	raw, err := f.raw()
+	if err != nil {
 		return err
 	}
-	start := make([]byte, len(zipMagic))
-	if _, err := in.file.ReadAt(start, 0); err != nil && !errors.Is(err, io.EOF) {
-		return err
+	start, _ := bufio.NewReader(raw).Peek(len(zipMagic)) // the next read reports an error
+	switch string(start) {
+	case xlsMagic:
+		return errors.New("the file is an old workbook, or has a password: save it as .xlsx without a password, or as CSV UTF-8")
+	case zipMagic:
+		return errors.New("an archive must not contain another: unpack it first")
 	}
-	if string(start) == zipMagic || string(start) == xlsMagic {
-		return errors.New("the file is a workbook or a ZIP archive: save the sheet as CSV UTF-8, or unpack the archive")
-	}
-	in.compressed = strings.HasPrefix(string(start), gzipMagic)
-	sum := crc32.NewIEEE()
+
+	f.isGzip = strings.HasPrefix(string(start), gzipMagic)
 	last := lastByte('\n')
-	content, err := in.open(ctx)
+	content, err := f.open(ctx)
 	if err == nil {
-		in.size, err = io.Copy(io.MultiWriter(sum, &last), content)
+		f.size, err = io.Copy(io.MultiWriter(sum, &last), content)
 	}
-	in.crc = sum.Sum32()
-	in.endsMidLine = !in.compressed && last != '\n' && last != '\r'
-	if err != nil && in.compressed && ctx.Err() == nil {
+	f.endsMidLine = !f.isGzip && last != '\n' && last != '\r'
+	if err != nil && f.isGzip && ctx.Err() == nil {
 		return fmt.Errorf("the gzip data is truncated or damaged (%w): copy the file again", err)
 	}
 	return err
 }
 
 // open returns the decompressed content in UTF-8, from its start.
-func (in *input) open(ctx context.Context) (io.Reader, error) {
-	var content io.Reader = io.NewSectionReader(in.file, 0, in.opened.Size())
-	if in.compressed {
-		var err error
+func (f *inputFile) open(ctx context.Context) (io.Reader, error) {
+	content, err := f.raw()
+	if err != nil {
+		return nil, err
+	}
+	if f.isGzip {
 		if content, err = gzip.NewReader(bufio.NewReaderSize(content, 64<<10)); err != nil {
 			return nil, err
 		}
@@ -200,7 +279,7 @@ func (in *input) open(ctx context.Context) (io.Reader, error) {
 	if start, err := buffered.Peek(len(ByteOrderMark)); err != nil && !errors.Is(err, io.EOF) || string(start) == ByteOrderMark {
 		return buffered, err
 	}
-	return textfile.NewReader(buffered, in.encoding), nil
+	return textfile.NewReader(buffered, f.encoding), nil
 }
 
 // lastByte is a writer that keeps only the last byte.
@@ -211,15 +290,4 @@ func (l *lastByte) Write(b []byte) (int, error) {
 		*l = lastByte(b[len(b)-1])
 	}
 	return len(b), nil
-}
-
-func (in *input) checkUnchanged() error {
-	now, err := in.file.Stat()
-	if err != nil {
-		return err
-	}
-	if now.Size() != in.opened.Size() || !now.ModTime().Equal(in.opened.ModTime()) {
-		return fmt.Errorf("%s was modified while it was being read", in.name)
-	}
-	return nil
 }

@@ -15,16 +15,34 @@ import (
 // maxTopLines bounds parts.top.
 const maxTopLines = 1000
 
-// parts is the state of one pass over a file that may consist of several.
+// parts is the state of one pass over the files of an import, each of which may consist of several.
 type parts struct {
+	header *header // of the current file
+	cells  *cellReader
+
 	top     map[string]bool // the lines above the first row; true if they are ignored
 	hasRows bool
 	order   []int   // for each field of the header, its place in the current part; nil if they agree
-	unknown int64   // the line of a header with other columns; no row may follow it
+	unknown Line    // the line of a header with other columns; no row may follow it
 	headers int     // the further headers so far
 	fields  []Field // the memory of arrange
 
 	exact, trailing int64 // the lines with as many fields as the header, and those with further empty ones
+}
+
+// begin starts a file. The caller must pass each line above its header to addTop.
+func (p *parts) begin(f *fileHeader, cells *cellReader) {
+	p.header, p.cells = &f.own, cells
+	p.top, p.hasRows, p.order, p.unknown = map[string]bool{}, false, nil, Line{}
+	for _, rec := range f.units {
+		p.addTop(rec, true)
+	}
+}
+
+// addRow notes a line with a valid time. It returns an error if that follows a header with other columns.
+func (p *parts) addRow() error {
+	p.hasRows = true
+	return p.checkHeader()
 }
 
 func topKey(rec record) string { return strings.TrimSpace(strings.TrimPrefix(rec.text, ByteOrderMark)) }
@@ -35,9 +53,9 @@ func (p *parts) addTop(rec record, ignored bool) {
 	}
 }
 
-// arrange returns one field for each of c.header.texts. They are valid until the next call.
-func (c *csvCodec) arrange(fields []Field) ([]Field, error) {
-	h, p := &c.header, &c.parts
+// arrange returns one field for each of the header. They are valid until the next call. trailing is as in reading.
+func (p *parts) arrange(fields []Field, trailing bool) ([]Field, error) {
+	h := p.header
 
 	// An unquoted delimiter in a value also adds a field. So further empty fields are ignored only
 	// where they are the rule, and a line that lacks them has lost a field.
@@ -45,17 +63,17 @@ func (c *csvCodec) arrange(fields []Field) ([]Field, error) {
 	switch n := len(fields); {
 	case n > h.width && usedWidth(fields) <= h.width:
 		p.trailing++
-		fits = c.trailing
+		fits = trailing
 	case n == h.width:
 		p.exact++
-		fits = !c.trailing || !fields[n-1].isBlank()
+		fits = !trailing || !fields[n-1].isBlank()
 	case n < h.width:
 		fits = n == h.named
 	}
 	if !fits {
-		return nil, fmt.Errorf("found %s, expected %d", screen.Count(len(fields), "field"), h.width+count(c.trailing))
+		return nil, fmt.Errorf("found %s, expected %d", screen.Count(len(fields), "field"), h.width+count(trailing))
 	}
-	if len(fields) == len(h.texts) && h.width == len(h.texts) && p.order == nil {
+	if len(fields) == h.width && p.order == nil {
 		return fields, nil
 	}
 
@@ -70,17 +88,13 @@ func (c *csvCodec) arrange(fields []Field) ([]Field, error) {
 			p.fields = append(p.fields, Field{Null: true})
 		}
 	}
-	p.fields = append(p.fields, h.added...)
 	return p.fields, nil
 }
 
 // startsPart examines a line without a valid time. It reports whether the line is a further header, or
 // repeats a title. Such a line is ignored.
-func (c *csvCodec) startsPart(rec record) bool {
-	h, p := &c.header, &c.parts
-	if order := h.orderOf(rec.fields, &c.cells); order != nil {
-		p.order, p.unknown = order, 0
-		p.headers++
+func (p *parts) startsPart(rec record) bool {
+	if p.reorders(rec) {
 		return true
 	}
 
@@ -89,12 +103,25 @@ func (c *csvCodec) startsPart(rec record) bool {
 	case isTop:
 	case separatorLine.MatchString(rec.text):
 		return true
-	case c.mayBeHeader(rec.fields):
+	case p.mayBeHeader(rec.fields):
 		p.unknown = rec.line
-	case !p.hasRows: // such as a line of units
+	case !p.hasRows:
 		p.addTop(rec, false)
 	}
 	return ignored
+}
+
+// reorders reports whether rec is a further header with the same columns. The next lines are then arranged by it.
+func (p *parts) reorders(rec record) bool {
+	if len(rec.fields) == 0 || !p.header.isName[p.cells.headerText(rec.fields[0])] {
+		return false
+	}
+	order := p.header.orderOf(rec.fields, p.cells)
+	if order != nil {
+		p.order, p.unknown = order, Line{}
+		p.headers++
+	}
+	return order != nil
 }
 
 // orderOf returns the value of parts.order if fields names exactly the columns of h, and otherwise nil.
@@ -118,16 +145,16 @@ func (h *header) orderOf(fields []Field, cells *cellReader) (order []int) {
 }
 
 // mayBeHeader reports whether a line without a valid time seems to name columns.
-func (c *csvCodec) mayBeHeader(fields []Field) bool {
-	h := &c.header
-	if t := h.time[0]; h.texts[t] == "" && t < len(fields) && fields[t].isBlank() && c.parts.hasRows && c.resemblesNames(fields) {
+func (p *parts) mayBeHeader(fields []Field) bool {
+	h := p.header
+	if t := h.time[0]; h.texts[t] == "" && t < len(fields) && fields[t].isBlank() && p.hasRows && p.resemblesNames(fields) {
 		return true // pandas gives the time no name
 	}
 
 	known, numbers := 0, 0
 	distinct := map[string]bool{}
 	for _, f := range fields {
-		switch text := c.cells.headerText(f); {
+		switch text := p.cells.headerText(f); {
 		case text == "":
 		case strings.EqualFold(text, h.texts[h.time[0]]):
 			return usedWidth(fields) > 1
@@ -142,7 +169,7 @@ func (c *csvCodec) mayBeHeader(fields []Field) bool {
 	switch {
 	case len(fields) > h.width: // the part before may lack its last line break
 		return known > 0
-	case numbers > 0 || !c.parts.hasRows:
+	case numbers > 0 || !p.hasRows:
 		return false
 	case known > 0:
 		return usedWidth(fields) > 1
@@ -154,17 +181,17 @@ func (c *csvCodec) mayBeHeader(fields []Field) bool {
 
 // resemblesNames reports whether fields differ from the rows as the first header does: by a lack of numbers,
 // or by numbers such as those of meters.
-func (c *csvCodec) resemblesNames(fields []Field) bool {
+func (p *parts) resemblesNames(fields []Field) bool {
 	if slices.ContainsFunc(fields, hasNumber) {
-		return slices.ContainsFunc(c.header.texts[:c.header.width], isDecimal)
+		return slices.ContainsFunc(p.header.texts[:p.header.width], isDecimal)
 	}
-	return c.header.hasNumbers
+	return p.header.hasNumbers
 }
 
 // checkMisfit is checkHeader for a line that does not fit the first header, but may be a row of another.
 func (p *parts) checkMisfit(rec record) error {
 	isTime := func(f Field) bool { return wholeTime.MatchString(f.trim().Text) }
-	if p.unknown == 0 || p.unknown == rec.line || !slices.ContainsFunc(rec.fields, isTime) {
+	if p.unknown.Number == 0 || p.unknown == rec.line || !slices.ContainsFunc(rec.fields, isTime) {
 		return nil
 	}
 	return p.checkHeader()
@@ -172,8 +199,8 @@ func (p *parts) checkMisfit(rec record) error {
 
 // checkHeader returns an error if a row follows a header whose columns differ from those of the first.
 func (p *parts) checkHeader() error {
-	if line := p.unknown; line > 0 {
-		return fmt.Errorf("line %d seems to be a header with other columns: "+
+	if line := p.unknown; line.Number > 0 {
+		return fmt.Errorf("line %v seems to be a header with other columns: "+
 			"import each of the joined files alone, or delete the line if it is no header", line)
 	}
 	return nil

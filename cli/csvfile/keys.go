@@ -15,14 +15,14 @@ import (
 // This file sorts the keys of all stored lines, so that the summary can count those that have replaced
 // each other. A file may be in any order and larger than memory, so this is an external merge sort.
 
-// key identifies the row that a line was stored in.
+// key identifies the row that a line is stored in, or one cell of that row.
 type key struct {
 	table   uint64 // a hash of its name
 	time    int64
-	line    int64
+	line    int64  // its Line.Order
 	tags    uint64 // a hash of the line's tag values
-	columns uint64 // as in row
-	content uint64 // as in row
+	columns uint64 // row.signal, or for a cell a hash of the name of its column
+	content uint64 // as in row, or for a cell a hash of its value
 }
 
 func compareKeys(a, b key) int {

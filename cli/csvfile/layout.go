@@ -2,12 +2,13 @@ package csvfile
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 )
 
 // This file finds the delimiter and the header of a CSV file. Both follow from the place where the rows
@@ -23,17 +24,30 @@ const timeStart = `(\d{1,4}[-/. ]+(\d\d?|\pL{3,9})[-/., ]+\d{1,4}|\pL{3,9} \d\d?
 var (
 	containsTime  = regexp.MustCompile(timeStart)
 	wholeTime     = regexp.MustCompile(`^(` + weekdayName + `)?` + timeStart + `(?i:[-+\d:., TZUCAPMG]*)$`)
-	timeWord      = regexp.MustCompile(`(?i)(^|\PL)(time|date|zeit|uhrzeit|datum|fecha|tijd)(\PL|$|time|stamp|stempel|punkt)`)
+	timeWord      = regexp.MustCompile(`(?i)(^|\PL)(time|date|zeit|uhrzeit|datum|fecha|tijd|epoch|unix)(\PL|$|time|stamp|stempel|punkt)`)
 	separatorLine = regexp.MustCompile(`^"?sep=([,;|\t])"?[,;|\t]*\s*$`) // Excel's way to name the delimiter
 )
 
+// Flags holds the arguments of an import that say where the rows of a file are.
+type Flags struct {
+	Syntax         Syntax
+	Header         string   // the header of a file that has none
+	SkipLines      int      // at the start of the file
+	SkipLinesGiven bool     // the header is not searched, even if SkipLines is zero
+	TimeColumns    []string // joined by spaces, their values are the time of a row
+	SkipColumns    []string
+}
+
 // A layout is the head of a file, split at one delimiter.
 type layout struct {
+	file      *File // as in Line
 	delimiter byte
 	header    record
-	sample    []Field // the first row
-	rival     int64   // another line that could as well be the header
-	isSplit   bool    // the names begin in the line above the header
+	sample    []Field  // the first row
+	rival     int64    // another line that could as well be the header
+	isSplit   bool     // the names begin in the line above the header
+	titles    int64    // the lines between those of --skip-lines and the header
+	units     []record // the lines between the header and the first row
 
 	// These fields rank the layout, in this order.
 	timedRows int // rows that fit the header and have a time
@@ -43,13 +57,32 @@ type layout struct {
 
 func (l *layout) rank() []int { return []int{l.timedRows, l.rows, l.namesTime, len(l.header.fields)} }
 
-// findLayout returns the best layout that the flags allow. key is the name of the table's timestamp.
-func (m *importer) findLayout(ctx context.Context, key string) (layout, error) {
-	head, err := m.readHead(ctx)
+// describe returns a phrase for each property that a plain file lacks, except the delimiter.
+func (l *layout) describe() (phrases []string) {
+	if l.titles > 0 {
+		phrases = append(phrases, screen.Count(l.titles, "line")+" above the header")
+	}
+	if len(l.units) > 0 {
+		phrases = append(phrases, screen.Count(len(l.units), "line")+" of units")
+	}
+	return phrases
+}
+
+// A layoutFinder finds the layout of a file.
+type layoutFinder struct {
+	Flags
+	delimiter byte // zero unless it is known
+	times     timeReader
+	key       string // the name of the table's timestamp
+}
+
+// find returns the best layout that the flags allow, or a question. r must have skipped the lines of --skip-lines.
+func (m layoutFinder) find(r *reader) (layout, error) {
+	head, err := readHead(r)
 	if err != nil {
 		return layout{}, err
 	}
-	given := m.Format.Delimiter
+	given := m.delimiter
 	firstLine, _ := cutLine(strings.TrimPrefix(head, ByteOrderMark))
 	if match := separatorLine.FindStringSubmatch(firstLine); match != nil {
 		given = cmp.Or(given, match[1][0])
@@ -57,7 +90,7 @@ func (m *importer) findLayout(ctx context.Context, key string) (layout, error) {
 
 	var layouts []layout
 	for _, delimiter := range []byte(",;\t|") {
-		layouts = append(layouts, m.splitHead(head, delimiter, key))
+		layouts = append(layouts, m.splitHead(head, r.file, delimiter))
 	}
 	slices.SortStableFunc(layouts, func(a, b layout) int { return slices.Compare(b.rank(), a.rank()) })
 	best, second := layouts[0], layouts[1]
@@ -77,12 +110,13 @@ func (m *importer) findLayout(ctx context.Context, key string) (layout, error) {
 	switch {
 	case best.header.text == "":
 		return best, errors.New("the file is empty")
-	case best.rival > 0:
-		return best, fmt.Errorf("line %d or line %d may name the columns: use --skip-lines %d or --skip-lines %d",
-			best.header.line, best.rival, best.header.line-1, best.rival-1)
 	case best.isSplit:
 		return best, fmt.Errorf("line %d repeats a name, and the line above it seems to tell those columns apart: "+
-			"name the columns with --header and --skip-lines %[1]d", best.header.line)
+			"name the columns with --header and --skip-lines %[1]d", best.header.line.Number)
+	case best.rival > 0:
+		first, second := min(best.header.line.Number, best.rival), max(best.header.line.Number, best.rival)
+		return best, fmt.Errorf("line %d or line %d may name the columns: use --skip-lines %d or --skip-lines %d",
+			first, second, first-1, second-1)
 	}
 	return best, nil
 }
@@ -91,18 +125,13 @@ func delimiterFlag(delimiter byte) string {
 	return "'" + strings.ReplaceAll(string(delimiter), "\t", "tab") + "'"
 }
 
-// readHead returns the lines after --skip-lines, up to the first rows.
-func (m *importer) readHead(ctx context.Context) (string, error) {
-	r, err := m.openReader(ctx, int64(m.SkipLines), nil)
-	if err != nil {
-		return "", err
-	}
-
+// readHead returns the next lines of r, up to the first rows.
+func readHead(r *reader) (string, error) {
 	var head strings.Builder
-	for rows := 0; rows < headRows && head.Len() < headBytes && r.offset < m.in.size; {
+	for rows := 0; rows < headRows && head.Len() < headBytes; {
 		rec, err := r.skipLine(nil)
-		if err != nil {
-			return "", err
+		if err != nil || rec.text == "" {
+			return head.String(), err
 		}
 		line, _ := cutLine(rec.text)
 		head.WriteString(line + "\n")
@@ -114,19 +143,19 @@ func (m *importer) readHead(ctx context.Context) (string, error) {
 }
 
 // splitHead returns the layout of head for one delimiter.
-func (m *importer) splitHead(head string, delimiter byte, key string) layout {
+func (m layoutFinder) splitHead(head string, file *File, delimiter byte) layout {
 	var records []record
 	r := newReader(strings.NewReader(head), delimiter, m.Syntax)
-	r.lines = int64(m.SkipLines)
+	r.file, r.lines = file, int64(m.SkipLines)
 	for rec, err := r.next(); err == nil; rec, err = r.next() { // the only error is io.EOF
 		if !rec.isBlank() && !separatorLine.MatchString(rec.text) {
 			rec.fields = slices.Clone(rec.fields)
 			records = append(records, rec)
 		}
 	}
-	f := headerFinder{importer: m, key: key, records: records}
+	f := headerFinder{layoutFinder: m, records: records}
 
-	l := layout{delimiter: delimiter}
+	l := layout{file: file, delimiter: delimiter}
 	switch {
 	case m.Header != "":
 		l.header = parseHeaderFlag(m.Header, delimiter)
@@ -136,7 +165,15 @@ func (m *importer) splitHead(head string, delimiter byte, key string) layout {
 		l.header = records[0]
 	default:
 		l.header, l.rival = f.choose()
-		l.isSplit = f.continuesNames(l.header)
+		if above, found := f.lineAbove(l.header); found {
+			l.isSplit = continuesNames(above, l.header)
+			if l.rival == 0 && f.mayNameColumns(above, l.header) {
+				l.rival = above.line.Number
+			}
+		}
+	}
+	if m.Header == "" {
+		l.titles, l.units = l.header.line.Number-1-int64(m.SkipLines), f.findUnits(l.header)
 	}
 	if len(l.header.fields) < 2 {
 		return l
@@ -145,7 +182,7 @@ func (m *importer) splitHead(head string, delimiter byte, key string) layout {
 	l.namesTime = count(f.namesTime(l.header))
 	for _, rec := range records {
 		fits := usedWidth(rec.fields) <= len(l.header.fields) && usedWidth(l.header.fields) <= len(rec.fields)
-		if rec.line <= l.header.line || !fits || len(rec.fields) < 2 {
+		if rec.line.Number <= l.header.line.Number+int64(len(l.units)) || !fits || len(rec.fields) < 2 {
 			continue
 		}
 		isTimed := f.timeField(rec) >= 0
@@ -165,145 +202,4 @@ func parseHeaderFlag(names string, delimiter byte) record {
 	}
 	fields, _, fault := parseRecord(nil, names, delimiter, CSV)
 	return record{text: names, fields: fields, fault: fault}
-}
-
-// usedWidth returns the number of fields, without the empty ones at the end.
-func usedWidth(fields []Field) int {
-	n := len(fields)
-	for n > 0 && fields[n-1].isBlank() {
-		n--
-	}
-	return n
-}
-
-func count(condition bool) int {
-	if condition {
-		return 1
-	}
-	return 0
-}
-
-// headerFinder tells the header from titles, metadata and units.
-type headerFinder struct {
-	*importer
-	key     string
-	records []record // of the head; none is blank
-}
-
-func (f *headerFinder) looksLikeTime(field Field) bool {
-	text := field.trim().Text
-	if f.times.hasPattern() {
-		if _, ok := parsePattern(f.TimeFormat, text); ok {
-			return true
-		}
-	}
-	return len(text) < 64 && wholeTime.MatchString(text)
-}
-
-// timeField returns the first field of rec that seems to be a time, or -1. Beside the name of a time
-// column, a text such as 1.8.0 or 40712345 is rather the name of a register or a meter.
-func (f *headerFinder) timeField(rec record) int {
-	isCertain := func(field Field) bool {
-		return (strings.Contains(field.Text, ":") || dateStart.MatchString(field.trim().Text)) && f.looksLikeTime(field)
-	}
-	if i := slices.IndexFunc(rec.fields, isCertain); i >= 0 {
-		return i
-	}
-	i := slices.IndexFunc(rec.fields, f.looksLikeTime)
-	if i > 0 && (f.namesTime(rec) || timeWord.MatchString(rec.fields[0].Text)) {
-		return -1
-	}
-	return i
-}
-
-// namesTime reports whether rec has the very name of a time column.
-func (f *headerFinder) namesTime(rec record) bool {
-	return slices.ContainsFunc(rec.fields, func(field Field) bool {
-		name := plainName(field.Text, -1)
-		isNamed := func(column string) bool { return plainName(column, 0) == name }
-		return slices.Contains(timeNames, name) || isNamed(f.key) || slices.ContainsFunc(f.TimeColumns, isNamed)
-	})
-}
-
-func hasNumber(field Field) bool { return notationOf(field.trim().Text) != notNumber }
-
-// findRow returns the first row, and the indexes of the records above it that have no time. A record with
-// a time may be metadata instead, but never if a possible header precedes it.
-func (f *headerFinder) findRow() (row record, above []int) {
-	widest, widestNamed := 0, 0 // among above, and among those that name a time column
-	for i, rec := range f.records {
-		field, width := f.timeField(rec), usedWidth(rec.fields)
-		if field < 0 {
-			above = append(above, i)
-			widest = max(widest, width)
-			widestNamed = max(widestNamed, len(rec.fields)*count(width > 1 && f.namesTime(rec)))
-			continue
-		}
-
-		row = rec
-		isLabelled := width == 2 && field == 1 && !hasNumber(rec.fields[0]) // as in Exported,2026-03-01
-		isRepeated := i+1 < len(f.records) && f.timeField(f.records[i+1]) == field
-		if width <= widestNamed || width > 1 && !isLabelled && (width <= widest || isRepeated) {
-			break
-		}
-	}
-	return row, slices.DeleteFunc(above, func(i int) bool { return f.records[i].line > row.line })
-}
-
-// rank compares the lines that could be the header of row. The greatest wins.
-func (f *headerFinder) rank(rec, row record) []int {
-	timeField, names := f.timeField(row), 0
-	for i, field := range rec.fields {
-		names += count(i != timeField && !field.isBlank())
-	}
-	fits := names > 0 && usedWidth(row.fields) <= len(rec.fields)
-	hasTimeWord := fits && timeWord.MatchString(rec.fields[timeField].Text)
-	return []int{count(fits), count(f.namesTime(rec)), min(names, len(row.fields)-1), count(hasTimeWord)}
-}
-
-// choose returns the best line above the first row, and the number of a line that is as good, if any.
-func (f *headerFinder) choose() (best record, rival int64) {
-	row, above := f.findRow()
-	if len(above) == 0 { // the times have an unknown form, or checkNames will miss the header
-		return f.records[max(0, slices.IndexFunc(f.records, func(rec record) bool { return usedWidth(rec.fields) > 1 }))], 0
-	}
-
-	var bestRank []int
-	for _, i := range above {
-		rec := f.records[i]
-		rank := f.rank(rec, row)
-		switch order := slices.Compare(rank, bestRank); {
-		case order > 0:
-			best, bestRank, rival = rec, rank, 0
-		case order < 0, rec.text == best.text, f.namesTime(best):
-		case slices.ContainsFunc(rec.fields, hasNumber): // a row with an invalid time
-		case rec.line > f.records[i-1].line+1 && rec.line+1 == row.line:
-			best, rival = rec, 0 // an empty line ends the metadata
-		default:
-			rival = rec.line
-		}
-	}
-	return best, rival
-}
-
-// continuesNames reports whether two fields of header are equal, and the fields directly above them differ.
-// Spreadsheets put the devices in one line, and what each of them measures in the next.
-func (f *headerFinder) continuesNames(header record) bool {
-	i := slices.IndexFunc(f.records, func(rec record) bool { return rec.line == header.line-1 })
-	if i < 0 {
-		return false
-	}
-
-	above := f.records[i].fields
-	groups, group := map[string]string{}, "" // by name, the text above its first field
-	for n, field := range header.fields {
-		if n < len(above) && !above[n].isBlank() { // a merged cell has its text only in the first field
-			group = above[n].Text
-		}
-		if first, found := groups[field.Text]; found && first != group && !field.isBlank() {
-			return true
-		}
-		groups[field.Text] = group
-	}
-	return false
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -19,83 +18,17 @@ import (
 // This file imports InfluxDB's line protocol, including the output of influx_inspect export. Lines are
 // checked with the host's own parser, and sent unchanged.
 
-// splitLine is the splitFunc of line protocol. A record has no fields.
-func splitLine(_ []Field, data string) (_ []Field, n int, err error) {
-	line, rest := cutLine(data)
-	n = len(data) - len(rest)
-	endsWithCR := strings.HasSuffix(data[:n], "\r")
-	if !endsWithCR && !strings.Contains(line, `"`) || isRemark(line) {
-		return nil, n, nil
-	}
-	if _, _, err = influx.ParsePoint([]byte(line)); err == nil {
-		return nil, n, nil
-	}
-
-	// A string may contain line breaks, and a tag may contain a CR. The parser copies its input, so it
-	// gets only the lines that may belong to the point.
-	end, inString := n, openString.MatchString(line)
-	if inString {
-		end = endOfStrings(data, n)
-	} else if endsWithCR {
-		end = endOfCRLine(data, n)
-	}
-	if end == n && end < len(data) {
-		return nil, n, nil // readPoint reports the fault
-	}
-	if _, length, longErr := influx.ParsePoint([]byte(data[:end])); longErr == nil && (inString || data[length-1] == '\n') {
-		return nil, length, nil
-	}
-	return nil, end, err
-}
-
-var (
-	openString   = regexp.MustCompile(`=[Ll]?"(?:[^"\\]|\\.?)*$`) // matches a line that may end within a string
-	restOfString = regexp.MustCompile(`^(?s:[^"\\]|\\.)*"`)
-)
-
-// endOfStrings returns the end of the first line after data[:end] that does not end within a string.
-// data[:end] ends within one.
-func endOfStrings(data string, end int) int {
-	for {
-		closed := restOfString.FindString(data[end:])
-		if closed == "" {
-			return len(data)
-		}
-		tail, rest := cutLine(data[end+len(closed):])
-		end = len(data) - len(rest)
-		if !strings.HasPrefix(tail, ",") || !openString.MatchString(tail) {
-			return end
-		}
-	}
-}
-
-// endOfCRLine returns the position after the first LF, or end if the file has no LF nearby.
-func endOfCRLine(data string, end int) int {
-	const nearby = minWindowBytes / 2
-	switch i := strings.IndexByte(data[:min(len(data), nearby)], '\n'); {
-	case i >= 0:
-		return i + 1
-	case len(data) < nearby: // the reader may have more
-		return len(data)
-	}
-	return end
-}
-
-// isRemark reports whether line is empty, a comment, or a statement at the start of an export.
-func isRemark(line string) bool {
-	line = strings.TrimSpace(line)
-	return line == "" || line[0] == '#' || strings.HasPrefix(line, "CREATE DATABASE ")
-}
-
 // lineCodec is the codec for line protocol.
 type lineCodec struct {
 	*importer
 	contexts map[string]string // the CONTEXT comments of the current pass
 }
 
-func (c *lineCodec) open(ctx context.Context) (*reader, error) {
-	c.contexts = map[string]string{}
-	return c.openReader(ctx, int64(c.SkipLines), nil)
+func (c *lineCodec) open(ctx context.Context, file int) (*reader, error) {
+	if file == 0 {
+		c.contexts = map[string]string{}
+	}
+	return c.openReader(ctx, file, int64(c.SkipLines), nil)
 }
 
 // checkContext returns an error if the file is an export of several databases or retention policies.
@@ -107,7 +40,7 @@ func (c *lineCodec) checkContext(rec record) error {
 	}
 	value = strings.TrimSpace(value)
 	if first, ok := c.contexts[name]; ok && value != first {
-		return fmt.Errorf("line %d changes from %.80q to %.80q: export each database and retention policy to its own file",
+		return fmt.Errorf("line %v changes from %.80q to %.80q: export each database and retention policy to its own file",
 			rec.line, first, value)
 	}
 	c.contexts[name] = value
@@ -121,23 +54,30 @@ func (c *lineCodec) convert(rec record, rows []row) ([]row, error) {
 	// UTF-16 without a byte order mark is valid UTF-8, in which every other byte is zero.
 	isUTF16 := len(rec.text) > 3 && (rec.text[0] == 0) != (rec.text[1] == 0) && (rec.text[2] == 0) != (rec.text[3] == 0)
 	if c.Encoding == "" && (isUTF16 || !utf8.ValidString(rec.text)) {
-		return rows, fmt.Errorf("line %d is not in UTF-8: %s", rec.line, encodingAdvice)
+		return rows, fmt.Errorf("line %v is not in UTF-8: %s", rec.line, encodingAdvice)
 	}
 
 	r := row{line: rec.line, text: rec.text, fault: rec.fault, content: contentOf(rec.text)}
 	r.garbled = c.Encoding != "" && strings.ContainsRune(rec.text, utf8.RuneError)
+	var p influx.Point
+	line := strings.TrimRight(r.text, "\r\n")
 	if r.fault == nil {
-		r.fault = c.readPoint(&r)
+		p, _, r.fault = influx.ParsePoint([]byte(line))
+	}
+	if r.fault == nil {
+		r.fault = c.readPoint(&r, line, p)
+	}
+	if c.comparison.wants(&r) {
+		for _, f := range p.Fields {
+			if err := c.comparison.add(&r, string(f.Key), hashCell(f.Bits, string(f.Text))); err != nil {
+				return rows, err
+			}
+		}
 	}
 	return append(rows, r), nil
 }
 
-func (c *lineCodec) readPoint(r *row) error {
-	line := strings.TrimRight(r.text, "\r\n")
-	p, _, err := influx.ParsePoint([]byte(line))
-	if err != nil {
-		return err
-	}
+func (c *lineCodec) readPoint(r *row, line string, p influx.Point) error {
 	if !p.HasTime { // it would get the time of the import, and another one at each retry
 		return errNoTime
 	}
@@ -146,7 +86,7 @@ func (c *lineCodec) readPoint(r *row) error {
 		return err
 	}
 	r.setTime(ts)
-	r.table, r.columns = xxhash.Sum64String(p.Table), p.Fields
+	r.table = xxhash.Sum64String(p.Table)
 	if err := c.checkKeep(r); err != nil {
 		return err
 	}
@@ -186,6 +126,4 @@ func (c *lineCodec) send(ctx context.Context, rows []*row, request []byte) (faul
 
 func (c *lineCodec) headings() [][]string { return [][]string{{"time", "line"}} }
 
-func (c *lineCodec) duplicateAdvice() string {
-	return "Such lines of a series merge into one row, and the later value of a field replaces the earlier one."
-}
+func (c *lineCodec) separator() string { return "" }

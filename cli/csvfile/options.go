@@ -7,41 +7,35 @@ import (
 	"slices"
 	"strings"
 	"time"
-)
 
-// Syntax is the kind of file to import.
-type Syntax string
-
-// The values of --format.
-const (
-	CSV          Syntax = "csv"
-	Taos         Syntax = "taos" // the CSV that TDengine's shell writes
-	LineProtocol Syntax = "lp"
+	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
 // Options holds the arguments of Import that Export lacks. Columns are named as in the header.
 type Options struct {
-	Syntax      Syntax
-	Encoding    string         // of a file without a byte order mark; empty means UTF-8
-	Zone        *time.Location // of times without an offset; nil means UTC, if the cluster agrees
-	TimeFormat  string         // s, ms, us, ns, or a pattern in the syntax of strptime
-	TimeColumns []string       // joined by spaces, their values are the time of a row
-	SkipColumns []string
-	Nulls       []string // values that mean NULL
-	Header      string   // the header of a file that has none
-	SkipLines   int      // at the start of the file
-	True, False []string // words that mean these values
-	Set         []string // NAME=VALUE: columns that the file lacks
-	ColumnsAs   string   // the tag for the names of the columns, each of which gives a row
+	Paths  []string // of the files; Stdin must be the only one
+	Sheets []string // of each workbook; empty means its only one
+	Flags
 
-	// These flags were given, even if their values are zero. They are then not detected.
-	SkipLinesGiven, DecimalGiven bool
+	Encoding     string         // of a file without a byte order mark; empty means UTF-8
+	Zone         *time.Location // of times without an offset; nil means that of the header, or UTC if the cluster agrees
+	TimeFormat   string         // s, ms, us, ns, or a pattern in the syntax of strptime
+	Nulls        []string       // values that mean NULL
+	True, False  []string       // words that mean these values
+	DecimalGiven bool           // the decimal separator is not detected, even if it is a point
 
+	Set       []string       // NAME=VALUE: columns that the file lacks
+	ColumnsAs string         // the tag for the names of the columns, each of which gives a row
+	Split     *split.Pattern // nil unless the names of signals become tags and columns
+
+	KeepLast           bool // a line may replace the values of an earlier one
 	AllowUnlikelyTimes bool // accept a number that another TimeFormat would make a more likely time
 
-	Create bool     // create the table, or add the columns that it lacks
-	Tags   []string // the tags of the table to create
-	DryRun bool     // describe the import instead of running it
+	Create    bool     // create the table, or add the columns that it lacks
+	Tags      []string // the tags of the table to create
+	TagsGiven bool     // the file has one device if Tags is empty
+	Text      []string // the new columns that hold texts, whatever their values
+	DryRun    bool     // describe the import instead of running it
 
 	Rejects string // the path of the rejected lines
 }
@@ -49,9 +43,11 @@ type Options struct {
 // Check returns an error if o is invalid.
 func (o Options) Check() error {
 	hasPattern := timeReader{format: o.TimeFormat}.hasPattern()
-	lists := slices.Concat(o.TimeColumns, o.SkipColumns, o.Nulls, o.True, o.False, o.Set)
-	namesColumns := len(lists) > 0 || o.Header != "" || o.ColumnsAs != ""
+	lists := slices.Concat(o.TimeColumns, o.SkipColumns, o.Nulls, o.True, o.False, o.Set, o.Text, o.Sheets)
+	namesColumns := len(lists) > 0 || o.Header != "" || o.ColumnsAs != "" || o.Split != nil
 	switch {
+	case len(o.Paths) > 1 && slices.Contains(o.Paths, Stdin):
+		return errors.New("standard input must be the only file")
 	case !slices.Contains([]Syntax{CSV, Taos, LineProtocol}, o.Syntax):
 		return errors.New("--format must be csv, taos or lp")
 	case o.SkipLines < 0:
@@ -65,14 +61,12 @@ func (o Options) Check() error {
 	case o.Syntax != LineProtocol:
 	case namesColumns || o.Create:
 		return errors.New("line protocol names its own tables and columns: " +
-			"omit --columns-as, --create, --false, --header, --null, --set, --skip-columns, --time-column and --true")
+			"omit --columns-as, --create, --false, --header, --null, --set, --sheet, --skip-columns, --split, --text, --time-column and --true")
 	case hasPattern:
 		return errors.New("for line protocol, --time-format must be s, ms, us or ns")
 	}
-	if hasPattern {
-		if err := checkPattern(o.TimeFormat); err != nil {
-			return fmt.Errorf("--time-format: %w", err)
-		}
+	if err := CheckFormat(o.TimeFormat); err != nil {
+		return fmt.Errorf("--time-format: %w", err)
 	}
 	_, err := findEncoding(o.Encoding)
 	return err
@@ -99,5 +93,8 @@ func (o Options) describe() string {
 	add(len(o.False) > 0, "false", o.False)
 	add(len(o.Set) > 0, "set", o.Set)
 	add(o.ColumnsAs != "", "columns as", o.ColumnsAs)
+	add(o.Split != nil, "split", o.Split)
+	add(len(o.Text) > 0, "text", o.Text)
+	add(o.KeepLast, "duplicates", "keep last")
 	return text
 }

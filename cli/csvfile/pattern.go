@@ -17,6 +17,14 @@ var directives = map[byte]string{
 	'M': "minute", 'S': "second", 'f': "fraction", 'p': "AM or PM", 'z': "offset",
 }
 
+// CheckFormat returns an error unless format is a valid value of --time-format, or empty.
+func CheckFormat(format string) error {
+	if !(timeReader{format: format}).hasPattern() {
+		return nil
+	}
+	return checkPattern(format)
+}
+
 // checkPattern returns an error unless pattern describes a complete date, and at most one time of day.
 func checkPattern(pattern string) error {
 	has := map[string]bool{}

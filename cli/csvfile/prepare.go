@@ -103,15 +103,9 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 	if m.db, err = m.fetchDatabase(ctx); err != nil {
 		return "", err
 	}
-	m.times = timeReader{
-		format: m.TimeFormat, zone: cmp.Or(m.Zone, time.UTC), now: m.db.now,
-		precision: m.db.precision, defaultUnit: m.db.precision.Unit(), allowUnlikely: m.AllowUnlikelyTimes,
-	}
-	if m.Zone == nil {
-		m.times.rival = m.db.zone
-	}
 
 	if m.Syntax == LineProtocol {
+		m.setZone(statedZone{})
 		m.times.defaultUnit = time.Nanosecond
 		m.Format.Delimiter = cmp.Or(m.Format.Delimiter, ',') // of the rejected lines
 		m.codec = &lineCodec{importer: m}
@@ -119,6 +113,9 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 			return "", err
 		}
 		if err := m.checkSurvey(); err != nil {
+			return "", err
+		}
+		if err := m.checkConflicts(ctx); err != nil {
 			return "", err
 		}
 		return m.fetchFirstCreated(ctx)
@@ -129,16 +126,30 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 	return c.schema.created, err
 }
 
+// setZone sets m.times from the flags, and from what the header says about the zone.
+func (m *importer) setZone(stated statedZone) {
+	m.zone = stated
+	m.times = timeReader{
+		format: m.TimeFormat, zone: cmp.Or(m.Zone, stated.zone, time.UTC), rival: stated.zone, now: m.db.now,
+		precision: m.db.precision, defaultUnit: m.db.precision.Unit(), allowUnlikely: m.AllowUnlikelyTimes,
+	}
+	if m.Zone == nil && stated.zone == nil {
+		m.times.rival = m.db.zone
+	}
+	m.cells.times = m.times
+}
+
 // newCSVCodec sets m.codec, with a reading that follows only the flags.
 func newCSVCodec(m *importer) *csvCodec {
-	m.Format, m.reading, m.times.order = m.given, reading{}, isoOnly
-	m.cells = cellReader{times: m.times, nulls: m.Nulls, trues: m.True, falses: m.False}
+	m.Format, m.merges = m.given, false
+	m.cells = cellReader{nulls: m.Nulls, trues: m.True, falses: m.False}
+	m.setZone(statedZone{})
 	if m.Syntax == Taos {
 		m.cells.nulls = append([]string{"NULL"}, m.Nulls...)
 		m.Format.RawText = true
 	}
 	m.cells.format = m.Format
-	c := &csvCodec{importer: m}
+	c := &csvCodec{importer: m, reading: reading{decimalComma: m.given.DecimalComma}}
 	m.codec = c
 	return c
 }
@@ -247,36 +258,46 @@ func (c *csvCodec) createTable(ctx context.Context) error {
 
 // bindHeader sets c.header, c.schema and c.bindings.
 func (c *csvCodec) bindHeader(ctx context.Context, s schema) (err error) {
-	if err := c.readHeader(ctx, s); err != nil {
+	c.schema = s
+	if err := c.readHeaders(ctx); err != nil {
 		return fmt.Errorf("read the header of %s: %w", c.in.name, err)
 	}
-	c.schema = s
 	if c.bindings, err = c.header.bind(s); err != nil {
 		return fmt.Errorf("match the header of %s with %s: %w", c.in.name, c.Table, err)
 	}
-	return nil
+	return c.presetTypes()
 }
 
-func (c *csvCodec) readHeader(ctx context.Context, s schema) error {
-	l, err := c.findLayout(ctx, s.columns[s.key].Name)
+// readHeaders sets c.files and c.header.
+func (c *csvCodec) readHeaders(ctx context.Context) error {
+	finder := layoutFinder{Flags: c.Flags, delimiter: c.given.Delimiter, times: c.times, key: c.keyName()}
+	var layouts []layout
+	for i, file := range c.in.files {
+		var l layout
+		r, err := c.openReader(ctx, i, int64(c.SkipLines), nil)
+		if err == nil {
+			l, err = finder.find(r)
+		}
+		if err != nil && len(c.in.files) > 1 {
+			err = fmt.Errorf("%s: %w", file.Name, err)
+		}
+		if err != nil {
+			return err
+		}
+		layouts = append(layouts, l)
+	}
+
+	all, files, err := joinHeaders(layouts, c.Flags, &c.cells, c.schema.columns[c.schema.key:])
 	if err != nil {
 		return err
 	}
-	c.Format.Delimiter = l.delimiter
-	if c.Header == "" {
-		c.titleLines = l.header.line - 1 - int64(c.SkipLines)
-	}
-
-	if c.header, err = newHeader(l, c.Options, &c.cells); err != nil {
+	c.files, c.Format.Delimiter = files, files[0].delimiter
+	c.cells.format = c.Format
+	c.setZone(all.zone)
+	if c.header, err = newFieldList(all, c.Options, c.schema); err != nil || c.Split == nil {
 		return err
 	}
-	if err := c.header.selectTime(s.columns[s.key:], l.sample); err != nil {
-		return err
-	}
-	if err := c.header.checkNames(); err != nil {
-		return err
-	}
-	return c.header.addColumns(c.Options, s)
+	return c.prepareSplit(ctx)
 }
 
 // check decides the reading and the types of new columns, and returns an error if the file must not be
@@ -288,20 +309,32 @@ func (c *csvCodec) check(ctx context.Context) (doubt, err error) {
 	if err := c.children.checkCase(); err != nil {
 		return nil, c.refuse(err)
 	}
-	c.printAssumptions()
 	c.summary.unsure = c.children.unsure
+	isUntyped := map[int]bool{}
+	for _, b := range c.bindings {
+		isUntyped[b.field] = b.Type == col.TypeNull
+	}
 	if doubt, err = c.inferTypes(); err != nil {
 		return nil, err
 	}
 	c.splitBindings()
+	c.printAssumptions()
 
-	// The survey has converted neither the values of new columns, nor a repeated time whose order it had
-	// yet to see. Numbers add nothing to the summary, but texts and times can.
-	isIncomplete := slices.ContainsFunc(c.stored, func(b binding) bool { return b.isNew && (!b.Type.Numeric() || c.omitsNulls()) })
+	// The survey has converted neither the values of untyped columns, nor a repeated time whose order it had
+	// yet to see. Numbers add nothing to the summary, but texts, times and omitted NULLs can.
+	omitsNulls := c.isWide || c.ColumnsAs != "" && c.markers().count > 0
+	isIncomplete := slices.ContainsFunc(c.bindings, func(b binding) bool { return isUntyped[b.field] && (!b.Type.Numeric() || omitsNulls) })
 	if doubt == nil && (isIncomplete || c.repeats) {
 		if err := c.survey(ctx, allLines, nil); err != nil {
 			return nil, err
 		}
 	}
-	return doubt, c.checkSurvey()
+
+	if err := c.checkSurvey(); err != nil || doubt != nil {
+		return doubt, err
+	}
+	if err := c.checkConflicts(ctx); err != nil || c.conflict != nil {
+		return nil, err
+	}
+	return nil, c.checkDevices()
 }

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
@@ -15,11 +15,15 @@ import (
 // This file reads the records of RFC 4180. It does not use encoding/csv, which converts
 // CR LF inside quotes to LF, and does not distinguish an empty field from "".
 
-// Format is a dialect of CSV.
-type Format csvformat.Format
+// Syntax is the kind of file to import.
+type Syntax string
 
-// String describes f in messages and checkpoints.
-func (f Format) String() string { return csvformat.Format(f).String() }
+// The values of --format.
+const (
+	CSV          Syntax = "csv"
+	Taos         Syntax = "taos" // the CSV that TDengine's shell writes
+	LineProtocol Syntax = "lp"
+)
 
 // Field is one value of a record. NULL is an empty field without quotes.
 type Field struct {
@@ -63,9 +67,40 @@ var (
 	errLongLine   = fmt.Errorf("the line is longer than %d bytes", maxRecordBytes)
 )
 
+// A File is one of several files of an import.
+type File struct {
+	Index int
+	Name  string
+}
+
+// A Line is the place of a record.
+type Line struct {
+	Number int64 // from 1
+	File   *File // nil if the import has one file
+}
+
+// String returns the text that follows the word "line" in a message.
+func (l Line) String() string {
+	if l.File == nil {
+		return strconv.FormatInt(l.Number, 10)
+	}
+	return fmt.Sprintf("%d of %s", l.Number, l.File.Name)
+}
+
+// LinesPerFile is the distance between the first lines of two files in Line.Order.
+const LinesPerFile = 1 << 44
+
+// Order returns a number that ascends through all files of an import.
+func (l Line) Order() int64 {
+	if l.File == nil {
+		return l.Number
+	}
+	return int64(l.File.Index)*LinesPerFile + l.Number
+}
+
 // record is one row of a file. It spans several lines if a quoted field contains line breaks.
 type record struct {
-	line   int64  // the 1-based number of its first line
+	line   Line   // its first line
 	text   string // as in the file
 	fields []Field
 	fault  error // the reason to reject it
@@ -81,6 +116,7 @@ func (rec *record) isBlank() bool { return rec.fault == nil && usedWidth(rec.fie
 // so they must be cloned to be kept for long.
 type reader struct {
 	in     io.Reader
+	file   *File // as in Line
 	split  splitFunc
 	window string // the bytes that were read, but not consumed; at most maxRecordBytes
 	err    error  // of in, after the window
@@ -161,7 +197,7 @@ func (r *reader) next() (record, error) {
 			return r.skipLine(fault)
 		}
 
-		rec := record{line: r.lines + 1, text: data[:n], fields: fields}
+		rec := record{line: Line{r.lines + 1, r.file}, text: data[:n], fields: fields}
 		r.fields, r.endsCR = fields, strings.HasSuffix(rec.text, "\r")
 		r.consume(len(r.window) - len(data) + n)
 		r.lines++
@@ -221,7 +257,7 @@ func (r *reader) skipLine(fault error) (record, error) {
 		line, rest = cutLine(r.window)
 	}
 	r.lines++
-	rec := record{line: r.lines, text: r.window[:len(r.window)-len(rest)], fault: fault}
+	rec := record{line: Line{r.lines, r.file}, text: r.window[:len(r.window)-len(rest)], fault: fault}
 	ended := len(line) < len(r.window)
 	r.consume(len(rec.text))
 
@@ -337,3 +373,15 @@ func singleQuotedPrefix(data string, delimiter byte) (quoted string, closed bool
 		}
 	}
 }
+
+// usedWidth returns the number of fields, without the empty ones at the end.
+func usedWidth(fields []Field) int {
+	n := len(fields)
+	for n > 0 && fields[n-1].isBlank() {
+		n--
+	}
+	return n
+}
+
+// encodingAdvice is the remedy for a text that is not in UTF-8.
+const encodingAdvice = "name the file's encoding, such as --encoding windows-1252, shift_jis or utf-16le"

@@ -1,6 +1,7 @@
 package csvfile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,70 +29,143 @@ var lineFaults = []sql.Code{
 // csvCodec is the codec that turns the records of a CSV file into an INSERT.
 type csvCodec struct {
 	*importer
-	header   header
+	header   fieldList
+	files    []fileHeader
+	splitter *splitter // nil without --split
 	schema   schema
 	bindings []binding
 	children children
 
 	// splitBindings sets these fields.
-	identifying []binding // tbname and the tags
-	stored      []binding // the other bindings
-	derivesName bool      // the tags of a row determine its child table
-	allColumns  string    // the column list of a row that omits none
+	identifying []source // tbname and the tags
+	derivesName bool     // the tags of a row determine its child table
 	devices     map[string]*device
 	deviceBytes int
 	lastDevice  *device // of the previous row; never nil
 
 	// decideReading sets these fields.
 	surveying bool // convert collects evidence and sequences
-	evidence
+	reading   reading
+	evidence  evidence
 	sequences map[sequenceKey]*clockOrder
+	repeats   bool // the zone repeats the time of a row
 
 	// These fields belong to one pass.
 	parts      parts
+	sampled    uint64                // the table of the first row, whose rows evidence.devices gets; 0 before that row
 	lastTime   parsedTime            // a file that is sorted by time has the same one in many lines
 	knownTimes map[string]parsedTime // one that is sorted by device has the same ones for each device
 	deviceKey  []byte
-	values     []col.Value // of the current row, for each of stored
+	values     []col.Value // of the current row, for each cell of its shape
+
+	// These fields belong to the current file of a pass.
+	file   *fileHeader
+	shape  shape   // of its rows, unless the splitter gives another
+	fields []Field // the memory of arrange; nil if the file has the fields of c.header
 }
+
+// A source says which field of a row has the value for a column.
+type source struct {
+	*binding
+	from int
+}
+
+// A shape lists the columns that a row writes.
+type shape struct {
+	cells  []source
+	list   string // the result of columnList
+	signal uint64 // as in row
+}
+
+// newShape returns the shape for the cells that have a binding. key is the name of the timestamp.
+func newShape(key string, cells []source) shape {
+	cells = slices.DeleteFunc(cells, func(cell source) bool { return cell.binding == nil })
+	names := []string{quoteName(key)}
+	for _, cell := range cells {
+		names = append(names, quoteName(cell.Name))
+	}
+	return shape{cells: cells, list: columnList(names)}
+}
+
+// identifies reports whether b is tbname or a tag.
+func (b *binding) identifies() bool { return b.isTag || b.Name == tbname && !b.isNew }
 
 // splitBindings must follow any change to c.bindings or to the reading.
 func (c *csvCodec) splitBindings() {
-	c.identifying, c.stored = nil, nil
+	c.identifying = nil
 	c.devices, c.deviceBytes, c.lastDevice = map[string]*device{}, 0, new(device)
 	c.derivesName = c.schema.super
-	names := []string{quoteName(c.schema.columns[c.schema.key].Name)}
-	for _, b := range c.bindings {
+	for i := range c.bindings {
+		b := &c.bindings[i]
 		if b.Name == tbname {
 			c.derivesName = false
 		}
-		if b.isTag || b.Name == tbname && !b.isNew {
-			c.identifying = append(c.identifying, b)
-		} else {
-			c.stored, names = append(c.stored, b), append(names, quoteName(b.Name))
+		if b.identifies() {
+			c.identifying = append(c.identifying, source{b, b.field})
 		}
 	}
-	c.allColumns = columnList(names)
-	c.values = make([]col.Value, len(c.stored))
+
+	// A wide file has a column for each sensor, and the host would store thousands of NULLs with every value.
+	c.isWide = len(c.bindings) > sql.NarrowColumns && c.splitter == nil
 }
 
 // columnList returns the part of an INSERT between a table and its rows.
 func columnList(names []string) string { return " (" + strings.Join(names, ",") + ") VALUES " }
 
-// omitsNulls reports whether each row names only the columns in which it has a value. A wide file has a
-// column for each sensor, and the host would store thousands of NULLs with every value.
-func (c *csvCodec) omitsNulls() bool { return len(c.bindings) > sql.NarrowColumns }
+func (c *csvCodec) keyName() string { return c.schema.columns[c.schema.key].Name }
 
-func (c *csvCodec) open(ctx context.Context) (*reader, error) {
-	c.parts, c.lastTime, c.knownTimes = parts{top: map[string]bool{}}, parsedTime{}, map[string]parsedTime{}
-	r, err := c.openReader(ctx, int64(c.SkipLines)+c.titleLines, func(rec record) { c.parts.addTop(rec, true) })
+func (c *csvCodec) open(ctx context.Context, file int) (*reader, error) {
+	if file == 0 {
+		c.parts, c.sampled, c.lastTime, c.knownTimes = parts{}, 0, parsedTime{}, map[string]parsedTime{}
+		if c.splitter != nil {
+			c.splitter.begin(c.bindings, c.keyName())
+		}
+	}
+	c.beginFile(&c.files[file])
+
+	r, err := c.openReader(ctx, file, int64(c.SkipLines)+c.file.titles, func(rec record) { c.parts.addTop(rec, true) })
 	if err == nil && c.Header == "" {
 		_, err = r.next()
 	}
 	if err == nil {
-		r.expectFields(c.header.width, c.Format.Delimiter, c.Syntax)
+		r.expectFields(c.file.own.width, c.Format.Delimiter, c.Syntax)
 	}
 	return r, err
+}
+
+// beginFile sets the fields that belong to the current file. Its rows do not write the columns that only other files have.
+func (c *csvCodec) beginFile(f *fileHeader) {
+	h := &c.header
+	c.file, c.fields = f, nil
+	c.parts.begin(f, &c.cells)
+	if len(h.added) > 0 || len(f.places) < h.width || !slices.IsSorted(f.places) {
+		c.fields = append(slices.Repeat([]Field{{Null: true}}, h.width), h.added...)
+	}
+
+	isInFile := make([]bool, h.width)
+	for _, field := range f.places {
+		isInFile[field] = true
+	}
+	var cells []source
+	for i := range c.bindings {
+		b := &c.bindings[i]
+		if !b.identifies() && b.field < h.firstTarget && (b.field >= h.width || isInFile[b.field]) {
+			cells = append(cells, source{b, b.field})
+		}
+	}
+	c.shape = newShape(c.keyName(), cells)
+}
+
+// arrange returns the fields of a record in the order of c.header, with the added ones. They are valid until the next call.
+func (c *csvCodec) arrange(fields []Field) ([]Field, error) {
+	fields, err := c.parts.arrange(fields, c.reading.trailing)
+	if err != nil || c.fields == nil {
+		return fields, err
+	}
+	for i, f := range fields {
+		c.fields[c.file.places[i]] = f
+	}
+	return c.fields, nil
 }
 
 func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
@@ -108,52 +182,63 @@ func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
 		r.disprovesZone = r.fault != nil && errors.Is(r.fault, errSkipped) && c.hasValue(fields)
 	}
 	if r.fault != nil {
-		if c.startsPart(rec) {
+		if c.parts.startsPart(rec) {
 			return rows, nil
 		}
 		return append(rows, r), c.parts.checkMisfit(rec)
 	}
-	c.parts.hasRows = true
-	if err := c.parts.checkHeader(); err != nil {
+	if err := c.parts.addRow(); err != nil {
 		return rows, err
 	}
 
-	r.content = contentOf(rec.text)
+	// Under another header, the same text is no copy.
+	r.content = contentOf(rec.text) + uint64(c.parts.headers) + uint64(rec.line.Order()-rec.line.Number)
 	if c.ColumnsAs == "" {
-		rows = append(rows, r)
-		return rows, c.finishRow(&rows[len(rows)-1], fields)
+		return c.appendRow(rows, r, fields)
 	}
 	return c.convertSignals(r, fields, rows)
 }
 
 // hasValue reports whether a line has a value besides its time and tags.
 func (c *csvCodec) hasValue(fields []Field) bool {
-	isValue := func(i int) bool { return !c.cells.isNull(&fields[i], col.TypeDouble) }
-	if c.ColumnsAs != "" {
-		return slices.ContainsFunc(c.header.signals, isValue)
+	isValue := func(i int) bool {
+		return !c.cells.isNull(&fields[i], col.TypeDouble) && !c.cells.isMarker(fields[i].trim().Text)
 	}
-	return slices.ContainsFunc(c.stored, func(b binding) bool { return isValue(b.field) })
+	switch {
+	case c.ColumnsAs != "":
+		return slices.ContainsFunc(c.header.signals, isValue)
+	case c.splitter != nil && c.splitter.values != nil:
+		return slices.ContainsFunc(c.splitter.values, isValue)
+	}
+	return slices.ContainsFunc(c.shape.cells, func(cell source) bool { return isValue(cell.from) })
 }
 
 // convertSignals appends a row for each value of a line, as --columns-as asks.
-func (c *csvCodec) convertSignals(line row, fields []Field, rows []row) ([]row, error) {
-	name, value := &fields[len(fields)-2], &fields[len(fields)-1]
+func (c *csvCodec) convertSignals(line row, fields []Field, rows []row) (_ []row, err error) {
+	name, value := &fields[c.header.signalName], &fields[c.header.signalName+1]
 	for _, i := range c.header.signals {
 		if c.cells.isNull(&fields[i], col.TypeDouble) {
 			continue
 		}
 		*name, *value = Field{Text: c.header.texts[i], quoted: true}, fields[i]
-		rows = append(rows, line)
-		r := &rows[len(rows)-1]
-		r.content = xxhash.Sum64String(value.Text)
-		if err := c.finishRow(r, fields); err != nil {
+		line.content = xxhash.Sum64String(value.Text)
+		n := len(rows)
+		if rows, err = c.appendRow(rows, line, fields); err != nil {
 			return rows, err
 		}
-		if r.fault != nil {
-			r.fault = fieldError{name.Text, r.fault}
+		if len(rows) > n && rows[n].fault != nil {
+			rows[n].fault = fieldError{name.Text, rows[n].fault}
 		}
 	}
 	return rows, nil
+}
+
+// appendRow finishes r, and appends it unless it is empty.
+func (c *csvCodec) appendRow(rows []row, r row, fields []Field) ([]row, error) {
+	rows = append(rows, r)
+	last := &rows[len(rows)-1]
+	err := c.finishRow(last, fields)
+	return rows[:len(rows)-count(last.isEmpty)], err
 }
 
 // readTime sets the time of r.
@@ -175,19 +260,10 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 		*last = c.parseTime(text)
 	}
 	r.repeated = last.err != nil && errors.Is(last.err, errRepeated)
-	valid := last.err == nil || r.repeated
-	switch {
-	case !c.surveying || c.TimeFormat != "":
-	case valid && !last.written:
-		c.dates.iso++
-	case last.date.isDate:
-		c.dates.add(last.date, text, r.line)
+	if c.surveying && c.TimeFormat == "" {
+		c.evidence.addTime(&last.form, text, r.line, &c.times)
 	}
-	if last.isPeriod {
-		c.periods.add(last.period, text, r.line)
-	}
-
-	if !valid {
+	if last.err != nil && !r.repeated {
 		return fieldError{h.names[h.time[0]], last.err}
 	}
 	r.setTime(last.timestamp)
@@ -196,23 +272,37 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 
 // finishRow converts the fields of r, which has its time. It sets r.fault, or returns an error that stops the import.
 func (c *csvCodec) finishRow(r *row, fields []Field) error {
+	s := &c.shape
+	if c.splitter != nil {
+		own, fault := c.splitter.apply(fields, &c.cells)
+		if fault != nil {
+			r.fault = fault
+			return nil
+		}
+		s = cmp.Or(own, s)
+	}
+
 	d, err := c.deviceOf(fields)
 	if c.surveying {
-		if err := c.profile(fields, d, r.line); err != nil {
+		if err := c.addEvidence(s, fields, d, r.line); err != nil {
 			return err
 		}
 	}
 	if err != nil && errors.Is(err, errTwin) {
-		return fmt.Errorf("line %d: %w: %s", r.line, err, c.twinAdvice())
+		return fmt.Errorf("line %v: %w: %s", r.line, err, c.twinAdvice())
 	}
 	r.fault = err
 	if err == nil {
-		r.fault = c.readValues(r, d, fields)
+		r.fault = c.readValues(r, s, d, fields)
 	}
-	if r.fault != nil {
+	if r.fault != nil || r.isEmpty {
 		return nil
 	}
 
+	c.sampled = cmp.Or(c.sampled, r.table)
+	if c.surveying && r.table == c.sampled && !r.repeated {
+		c.evidence.devices.add(c.file, r.time, fields)
+	}
 	if c.surveying && r.local {
 		c.noteOrder(r)
 	}
@@ -223,38 +313,55 @@ func (c *csvCodec) finishRow(r *row, fields []Field) error {
 	switch r.fault = c.checkKeep(r); {
 	case r.fault != nil:
 	case c.sending:
-		c.encode(r, d)
+		c.encode(r, s, d)
+	case c.comparison.wants(r):
+		return c.compare(r, s)
 	case c.wantsPreview():
-		c.addPreview(r, fields)
+		c.addPreview(r, s, fields)
 	}
 	return nil
 }
 
 // readValues sets c.values, and the fields of r that follow from them and from d.
-func (c *csvCodec) readValues(r *row, d *device, fields []Field) (err error) {
-	r.table, r.tags = d.table, d.tags
+func (c *csvCodec) readValues(r *row, s *shape, d *device, fields []Field) (err error) {
+	r.table, r.tags, r.signal = d.table, d.tags, s.signal
 	r.merge(d.notes)
-	for i := range c.stored {
-		b := &c.stored[i]
-		if b.Type == col.TypeNull { // the survey will choose a type that holds the value
+	c.values = slices.Grow(c.values[:0], len(s.cells))[:len(s.cells)]
+	nulls := 0
+	for i, cell := range s.cells {
+		if cell.Type == col.TypeNull { // the survey will choose a type that holds the value
 			continue
 		}
-		if c.values[i], err = c.cells.value(&r.notes, fields[b.field], &b.Column); err != nil {
-			return fieldError{b.Name, err}
+		if c.values[i], err = c.cells.value(&r.notes, fields[cell.from], &cell.Column); err != nil {
+			return fieldError{cell.Name, err}
 		}
-		switch {
-		case !c.omitsNulls():
-		case c.values[i].IsNull():
-			r.omittedNull = true
-		default:
-			r.columns += xxhash.Sum64String(b.Name)
+		nulls += count(c.values[i].IsNull())
+	}
+
+	isSignal := s != &c.shape || c.ColumnsAs != ""
+	r.isEmpty = isSignal && nulls == len(s.cells)
+	r.omittedNull = nulls > 0 && (isSignal || c.isWide || c.merges)
+	return nil
+}
+
+// compare adds c.values to c.comparison.
+func (c *csvCodec) compare(r *row, s *shape) error {
+	for i, v := range c.values {
+		value := uint64(nullCell)
+		if !v.IsNull() {
+			value = hashCell(uint64(v.Int)^math.Float64bits(v.Float+0), v.Text) // adding 0 turns -0 into 0
+		} else if r.omittedNull {
+			continue
+		}
+		if err := c.comparison.add(r, s.cells[i].Name, value); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
 // encode sets the clause and the values of r from c.values.
-func (c *csvCodec) encode(r *row, d *device) {
+func (c *csvCodec) encode(r *row, s *shape, d *device) {
 	var names []string
 	start := len(c.encoded)
 	b := strconv.AppendInt(append(c.encoded, '('), r.time, 10)
@@ -264,16 +371,20 @@ func (c *csvCodec) encode(r *row, d *device) {
 		case c.values[i].IsNull():
 			continue
 		default:
-			names = append(names, quoteName(c.stored[i].Name))
+			names = append(names, quoteName(s.cells[i].Name))
 		}
 		b = appendLiteral(append(b, ','), &c.values[i])
 	}
 	c.encoded = append(b, ')')
 
-	r.clause, r.values = d.clause, c.encoded[start:]
+	list := s.list
 	if r.omittedNull {
-		r.clause = d.target + columnList(slices.Insert(names, 0, quoteName(c.schema.columns[c.schema.key].Name)))
+		list = columnList(slices.Insert(names, 0, quoteName(c.keyName())))
 	}
+	if list != d.list {
+		d.list, d.clause = list, d.target+list
+	}
+	r.clause, r.values = d.clause, c.encoded[start:]
 }
 
 // appendLiteral appends the SQL for v. The host parses a number fastest if it has no exponent.
@@ -293,10 +404,20 @@ func (c *csvCodec) send(ctx context.Context, _ []*row, request []byte) (fault, e
 	return nil, err
 }
 
-func (c *csvCodec) addPreview(r *row, fields []Field) {
+func (c *csvCodec) addPreview(r *row, s *shape, fields []Field) {
+	from := map[int]int{}
+	for _, cell := range slices.Concat(c.identifying, s.cells) {
+		from[cell.field] = cell.from
+	}
+
 	cells := []string{c.formatTime(r.time)}
 	for _, b := range c.bindings {
-		f := fields[b.field]
+		i, isWritten := from[b.field]
+		if !isWritten {
+			cells = append(cells, "")
+			continue
+		}
+		f := fields[i]
 		if r.trimmed && (b.isTag || b.Name == tbname) {
 			f = f.trim()
 		}
@@ -324,11 +445,4 @@ func (c *csvCodec) headings() [][]string {
 		table[1] = append(table[1], kind)
 	}
 	return table
-}
-
-func (c *csvCodec) duplicateAdvice() string {
-	if c.schema.hasDeviceTags() {
-		return "The later line replaces the earlier one of its child table."
-	}
-	return "The later line replaces the earlier one. Several devices need tags: see --create and --tags."
 }

@@ -1,7 +1,6 @@
 package csvfile
 
 import (
-	"errors"
 	"math"
 	"strings"
 	"time"
@@ -18,10 +17,7 @@ type parsedTime struct {
 	text string
 	timestamp
 	err  error
-	date dateForm // if the survey needs it as evidence
-
-	period   period // likewise
-	isPeriod bool
+	form timeForm // if the survey needs it as evidence
 
 	minutes int // the index of the minutes in text; 0 if the other times of its hour need to be parsed
 }
@@ -35,14 +31,11 @@ func (c *csvCodec) parseTime(text string) parsedTime {
 
 	p.text = text
 	p.timestamp, p.err = c.times.read(text)
-	if c.surveying && (p.written || p.err != nil && !errors.Is(p.err, errSkipped)) {
-		p.date = formOf(text)
-	}
 	if c.surveying && c.TimeFormat == "" {
-		p.period, p.isPeriod = periodOf(text)
+		p.form = formOfTime(text, p.timestamp, p.err)
 	}
-	if p.err == nil && !p.isPeriod && !c.times.hasPattern() {
-		p.minutes = c.times.findMinutes(text, p.ticks)
+	if p.err == nil && !p.form.isPeriod && !c.times.hasPattern() {
+		p.minutes = findMinutes(c.times, text, p.ticks)
 	}
 
 	// A lookup costs as much as parsing ISO 8601 without a zone's rules.
@@ -55,7 +48,7 @@ func (c *csvCodec) parseTime(text string) parsedTime {
 }
 
 // findMinutes returns parsedTime.minutes for a valid text. That is 0 on a day around a clock change, and for 24:00.
-func (t timeReader) findMinutes(text string, ticks int64) int {
+func findMinutes(t timeReader, text string, ticks int64) int {
 	const day = 24 * time.Hour
 	before, _, found := strings.Cut(text, ":")
 	date := strings.TrimRight(before, digits)

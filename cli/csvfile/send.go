@@ -1,6 +1,7 @@
 package csvfile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,39 +32,35 @@ const (
 	retryTimeout = time.Minute
 	retryPause   = 200 * time.Millisecond
 
-	// maxCompressedRejectBytes keeps a small gzip file from filling the disk with rejected lines.
+	// maxCompressedRejectBytes keeps a small compressed file from filling the disk with rejected lines.
 	maxCompressedRejectBytes = 256 << 20
 )
 
 // batch holds converted lines. Its memory serves the next batch too.
 type batch struct {
 	rows   []row
-	groups map[uint64]int // by row.table, the index in sizes
+	groups map[uint64]int // by row.table and row.signal, the index in sizes
 	sizes  []int          // the valid rows of each group
 	order  []*row
 }
 
 // sendAll stores the batches after the checkpoint. It sends one request at a time, so that the later of
 // two lines with the same timestamp wins.
-func (m *importer) sendAll(ctx context.Context) error {
-	r, err := m.codec.open(ctx)
-	if err != nil {
-		return err
-	}
-	b := &batch{groups: map[uint64]int{}}
-	for r.offset < m.out.Offset { // a header among these lines applies to the lines after them
-		if b.rows, err = m.readLine(r, b.rows[:0]); err != nil {
+func (m *importer) sendAll(ctx context.Context) (err error) {
+	r, b := &pass{importer: m}, &batch{groups: map[uint64]int{}}
+	for r.offset() < m.out.Offset { // a header among these lines applies to the lines after them
+		if b.rows, err = r.readLine(ctx, b.rows[:0]); err != nil {
 			return err
 		}
 	}
 
 	defer func() { m.sending = false }()
 	m.sending = true
-	for r.offset < m.in.size {
+	for r.offset() < m.in.size {
 		if m.in.compressed && m.out.OutputBytes > maxCompressedRejectBytes {
 			return fmt.Errorf("%w: see %s; to import the file anyway, decompress it first", errTooManyRejects, m.out.file.Name())
 		}
-		if err := m.readBatch(r, b); err != nil {
+		if err := m.readBatch(ctx, r, b); err != nil {
 			return err
 		}
 		if err := m.store(ctx, b.sendOrder()); err != nil {
@@ -82,19 +79,19 @@ func (m *importer) sendAll(ctx context.Context) error {
 }
 
 // readBatch replaces the rows of b with those of the next lines.
-func (m *importer) readBatch(r *reader, b *batch) (err error) {
+func (m *importer) readBatch(ctx context.Context, r *pass, b *batch) (err error) {
 	b.rows, b.sizes, m.encoded = b.rows[:0], b.sizes[:0], m.encoded[:0]
 	clear(b.groups)
-	start, listBytes := r.offset, 0
+	start, listBytes := r.offset(), 0
 	isFull := func() bool {
 		size := len(m.encoded) + listBytes
 		worthSending := size >= requestBytes && len(b.rows) >= tableRows*len(b.sizes)
-		return worthSending || len(b.rows) >= maxBatchRows || r.offset-start+int64(size) >= maxBatchBytes
+		return worthSending || len(b.rows) >= maxBatchRows || r.offset()-start+int64(size) >= maxBatchBytes
 	}
 
-	for r.offset < m.in.size && !isFull() {
+	for r.offset() < m.in.size && !isFull() {
 		first := len(b.rows)
-		if b.rows, err = m.readLine(r, b.rows); err != nil {
+		if b.rows, err = r.readLine(ctx, b.rows); err != nil {
 			return err
 		}
 		for i := first; i < len(b.rows); i++ {
@@ -106,10 +103,10 @@ func (m *importer) readBatch(r *reader, b *batch) (err error) {
 				listBytes += len(row.clause)
 			}
 			// Line protocol keeps its order, in which the first value of a field decides its type.
-			b.add(row, row.table*uint64(count(m.Syntax != LineProtocol)))
+			b.add(row, (row.table+row.signal)*uint64(count(m.Syntax != LineProtocol)))
 		}
 	}
-	return m.in.checkUnchanged()
+	return nil
 }
 
 // add assigns r to the group with the given key.
@@ -184,17 +181,21 @@ func (m *importer) insert(ctx context.Context, statement string) error {
 }
 
 // commit records the rejected lines of a stored batch, and moves the checkpoint past it.
-func (m *importer) commit(rows []row, read *reader) error {
+func (m *importer) commit(rows []row, read *pass) error {
 	o := m.out
 	w := csvformat.Writer{Format: csvformat.Format(m.Format), Bytes: o.pending}
-	write := func(line, reason, text string) {
+	write := func(line, fileNumber, file, reason, text string) {
 		w.Plain(line)
+		if len(m.in.files) > 1 {
+			w.Plain(fileNumber)
+			w.Text(file)
+		}
 		w.Text(reason)
 		w.Text(text)
 		w.EndRecord()
 	}
 
-	var previous int64
+	var previous Line
 	for i := range rows {
 		r := &rows[i]
 		if r.fault == nil {
@@ -203,18 +204,19 @@ func (m *importer) commit(rows []row, read *reader) error {
 		}
 		o.Rejected++
 		if o.Rejected == 1 {
-			write("line", "reason", "text")
+			write("line", "file_number", "file", "reason", "text")
 		}
 		text := strings.TrimRight(r.text, "\r\n")
 		if r.line == previous { // with --columns-as, a line has many rows
 			text = ""
 		}
-		write(strconv.FormatInt(r.line, 10), r.fault.Error(), text)
+		file := cmp.Or(r.line.File, &m.in.files[0].File)
+		write(strconv.FormatInt(r.line.Number, 10), strconv.Itoa(file.Index+1), file.Name, r.fault.Error(), text)
 		previous = r.line
 	}
 
 	o.pending = w.Bytes
-	o.Offset, o.Lines = read.offset, read.lines
+	o.Offset, o.Lines = read.offset(), read.reader.lines
 	o.progress("%d%%: %d lines, %d rejected", 100*o.Offset/m.in.size, o.Rows, o.Rejected)
 	return o.commit()
 }

@@ -3,14 +3,14 @@ package csvfile
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file holds the survey: the pass over the whole file that precedes any change to the database.
@@ -23,63 +23,19 @@ import (
 // proposalLines is the number of records that propose a reading.
 const proposalLines = 1000
 
-// reading is what the survey decides about a CSV file, besides Job.Format.
-type reading struct {
-	titleLines int64 // between those of --skip-lines and the header
-	trailing   bool  // rows end with a delimiter that the header lacks
-	order      dateOrder
-	grouped    bool // numbers have thousands separators
-}
-
-// sample counts some values, and holds the first with its line.
-type sample struct {
-	count int64
-	text  string
-	line  int64
-}
-
-func (s *sample) add(text string, line int64) {
-	if s.count == 0 {
-		s.text, s.line = strings.Clone(printable.Truncate(text, 48)), line
-	}
-	s.count++
-}
-
-func (s *sample) merge(other sample) {
-	if s.count == 0 || other.count > 0 && other.line < s.line {
-		s.text, s.line = other.text, other.line
-	}
-	s.count += other.count
-}
-
 // survey converts up to limit records, and sets m.summary. A row is not counted if rejected returns true
 // for it; nil stands for the rows with a fault.
 func (m *importer) survey(ctx context.Context, limit int64, rejected func(*row) (bool, error)) error {
 	m.summary.reset(m.Rejects)
-	r, err := m.codec.open(ctx)
-	if err != nil {
-		return err
-	}
-
-	var rows []row
-	for ; limit > 0 && r.offset < m.in.size; limit-- {
-		if rows, err = m.readLine(r, rows[:0]); err != nil {
-			return err
-		}
-		for i := range rows {
-			row := &rows[i]
-			isRejected := row.fault != nil
-			if rejected != nil {
-				if isRejected, err = rejected(row); err != nil {
-					return err
-				}
-			}
-			if err := m.tally(row, isRejected); err != nil {
+	return m.eachRow(ctx, limit, func(r *row) (err error) {
+		isRejected := r.fault != nil
+		if rejected != nil {
+			if isRejected, err = rejected(r); err != nil {
 				return err
 			}
 		}
-	}
-	return m.in.checkUnchanged()
+		return m.tally(r, isRejected)
+	})
 }
 
 const allLines = math.MaxInt64
@@ -95,7 +51,7 @@ func (m *importer) tally(r *row, rejected bool) error {
 		s.reject(r)
 		return nil
 	}
-	if r.shifted && s.shiftedLine == 0 {
+	if r.shifted && s.shiftedLine.Number == 0 {
 		s.shiftedLine = r.line
 	}
 	return s.add(r)
@@ -108,135 +64,171 @@ func (m *importer) checkSurvey() error {
 		return m.refuse(s.swapped)
 	case s.wrongZone != nil: // the other lines of the summer would be stored an hour early
 		return m.refuse(fmt.Errorf("%w; otherwise correct or remove the line", s.wrongZone))
-	case s.lines == 0 && s.firstFault != nil:
-		return fmt.Errorf("cannot import any line of %s: %w", m.in.name, s.firstFault)
-	case s.shiftedLine > 0:
-		return m.refuse(fmt.Errorf("line %d has a time without an offset, and the cluster's time zone is not UTC: "+
+	case s.lines == 0 && s.rejected > 0:
+		return fmt.Errorf("cannot import any line of %s: %w", m.in.name, s.faults.commonest())
+	case s.local && m.Zone == nil && m.zone.isOpen():
+		return m.refuse(fmt.Errorf("the header %.80q does not say whether the times follow summer time: "+
+			"name the zone, such as --timezone Europe/Berlin, or a fixed offset, such as --timezone +01:00", m.zone.name))
+	case s.shiftedLine.Number > 0 && m.zone.zone != nil:
+		return m.refuse(fmt.Errorf("the header %.80q means the zone %s, in which line %v has another time than in --timezone %s: "+
+			"omit --timezone, or if the header is wrong, replace it with --header and --skip-lines",
+			m.zone.name, m.zone.zone, s.shiftedLine, m.Zone))
+	case s.shiftedLine.Number > 0:
+		return m.refuse(fmt.Errorf("line %v has a time without an offset, and the cluster's time zone is not UTC: "+
 			"name the file's zone, such as --timezone %s or --timezone UTC", s.shiftedLine, m.db.zone))
 	}
+	return m.summary.findDuplicates()
+}
 
-	if err := m.summary.findConflicts(); err != nil || m.DryRun { // a dry run first prints its report
+// checkConflicts returns an error if two lines give one cell different values. A dry run first prints its report.
+// It must follow checkSurvey.
+func (m *importer) checkConflicts(ctx context.Context) error {
+	if err := m.compareCells(ctx); err != nil || m.DryRun {
 		return err
 	}
-	return m.checkCollisions()
+	return m.conflict
 }
 
 func (m *importer) refuse(cause error) error {
 	return fmt.Errorf("cannot import %s: %w", m.in.name, cause)
 }
 
-// evidence is what one survey collects about a CSV file.
-type evidence struct {
-	dates    dateEvidence
-	periods  periodEvidence
-	profiles []profile // by field
-	repeats  bool      // the zone repeats the time of a row
-}
-
-// decideReading surveys the file until its evidence confirms c.reading and c.Format.
+// decideReading surveys the files until their evidence confirms c.reading.
 func (c *csvCodec) decideReading(ctx context.Context) error {
 	defer func() { c.surveying = false }()
 	c.surveying = true
+	g := given{
+		delimiter: c.Format.Delimiter, delimiterFlag: c.given.Delimiter != 0,
+		decimalFlag: c.DecimalGiven || c.given.DecimalComma, times: c.times,
+	}
 
-	var doubt error
+	var question error
 	for _, limit := range []int64{proposalLines, allLines} {
 		for revised := true; revised; {
 			c.evidence = evidence{profiles: make([]profile, len(c.header.texts))}
-			c.sequences = map[sequenceKey]*clockOrder{}
+			c.sequences, c.repeats = map[sequenceKey]*clockOrder{}, false
 			if err := c.survey(ctx, limit, nil); err != nil {
 				return err
 			}
 
-			before, format := c.reading, c.Format
-			doubt = c.revise()
-			revised = c.reading != before || c.Format != format
-			c.times.order = c.order
-			c.cells.times, c.cells.format, c.cells.grouped = c.times, c.Format, c.grouped
-			c.splitBindings()
+			before := c.reading
+			c.reading, question = c.evidence.revise(before, g, &c.parts, c.numericFields())
+			revised = c.reading != before
+			c.applyReading()
 		}
 	}
-	if doubt != nil {
-		return c.refuse(doubt)
+	if question != nil {
+		return c.refuse(question)
 	}
 	return nil
 }
 
-// revise sets c.reading and c.Format from the evidence. It returns an error if the file is ambiguous.
-func (c *csvCodec) revise() error {
-	var dateDoubt, numberDoubt error
-	c.trailing = c.parts.trailing > c.parts.exact
-	c.order, dateDoubt = c.dates.decide(c.times)
+// applyReading makes the conversions follow c.reading.
+func (c *csvCodec) applyReading() {
+	c.Format.DecimalComma = c.reading.decimalComma
+	c.times.order, c.times.defaultUnit = c.reading.order, cmp.Or(units[c.reading.unit], c.times.defaultUnit)
+	c.cells.times, c.cells.format, c.cells.grouped = c.times, c.Format, c.reading.grouped
+	c.decisions = append(c.files[0].describe(), c.reading.describe()...)
+	c.splitBindings()
+}
 
-	var numbers numberEvidence
-	trustsPoint := c.Format.Delimiter == ',' || c.given.Delimiter != 0
+// numericFields returns the fields whose columns have a numeric type, or would get one by the evidence.
+func (c *csvCodec) numericFields() (fields []int) {
 	for _, b := range c.bindings {
-		p := &c.profiles[b.field]
-		if b.Type.Numeric() || b.Type == col.TypeNull && p.column(b.Name).Type.Numeric() {
-			for n := range numbers {
-				numbers[n].merge(p.numbers[n])
+		if b.Type.Numeric() || b.Type == col.TypeNull && c.evidence.profiles[b.field].column(b.Name).Type.Numeric() {
+			fields = append(fields, b.field)
+		}
+	}
+	return fields
+}
+
+// addEvidence adds the fields of a row to c.evidence. d is its device, or nil if that is invalid.
+func (c *csvCodec) addEvidence(s *shape, fields []Field, d *device, line Line) error {
+	for _, cells := range [...][]source{c.identifying, s.cells} {
+		for _, cell := range cells {
+			f := &fields[cell.from]
+			if cell.isNew && !utf8.ValidString(f.Text) {
+				return fmt.Errorf("line %v is not in UTF-8: %s", line, encodingAdvice)
 			}
-			trustsPoint = trustsPoint && !p.numbers.provesGroups()
+			var seen *content
+			if d != nil && len(c.identifying) > 0 {
+				seen = &d.contents[cell.field]
+			}
+			c.evidence.profiles[cell.field].add(&c.cells, f, cell.Type, seen, line)
 		}
 	}
-	if !c.DecimalGiven && !c.given.DecimalComma {
-		expectsComma := c.Format.Delimiter == ';' || c.dates.dotted.count > 0 || c.dates.proven['.']
-		c.Format.DecimalComma, numberDoubt = numbers.decideComma(trustsPoint, expectsComma)
+	return nil
+}
+
+// checkDevices returns a question if the rows of several devices would become one series. It must follow checkSurvey.
+// A column that the table has already was no guess of this import.
+func (c *csvCodec) checkDevices() error {
+	if c.TagsGiven || len(c.identifying) > 0 {
+		return nil
 	}
-	c.grouped = numbers.hasGroups(c.Format.DecimalComma)
-	return cmp.Or(c.periods.check(), dateDoubt, numberDoubt)
-}
-
-// describeReading returns the arguments and decisions that must be unchanged for an import to resume.
-// It omits the decisions that a plain file does not need.
-func (m *importer) describeReading() string {
-	format := m.Format
-	format.RawText = m.summary.unguarded == 0
-	parts := []string{"import " + m.target(), format.String(), m.Options.describe()}
-	return strings.Join(append(parts, m.reading.describe()...), ", ")
-}
-
-func (r reading) describe() (parts []string) {
-	add := func(holds bool, text string) {
-		if holds {
-			parts = append(parts, text)
+	var candidates []int
+	for _, b := range c.bindings {
+		if b.isNew && b.field < c.header.width {
+			candidates = append(candidates, b.field)
 		}
 	}
-	add(r.titleLines > 0, screen.Count(r.titleLines, "line")+" above the header")
-	add(r.trailing, "a delimiter at the end of each row")
-	add(r.order == dayFirst, "the day before the month")
-	add(r.order == monthFirst, "the month before the day")
-	add(r.grouped, "thousands separators")
-	return parts
+	if field := c.evidence.devices.findDeviceColumn(candidates, c.numericFields(), &c.cells); field >= 0 {
+		return c.refuse(fmt.Errorf("each value of the column %s has its own sequence of rows: "+
+			"if it names a device, use --tags %[1]s; if the file has one device, use --tags ''", c.header.names[field]))
+	}
+	if err := c.evidence.devices.checkFiles(); err != nil && c.summary.duplicates.count == 0 {
+		return c.refuse(err)
+	}
+	return nil
+}
+
+func (c *csvCodec) separator() string {
+	var candidates []int
+	for _, b := range c.bindings {
+		if !b.isTag && b.Name != tbname && b.field < c.header.width {
+			candidates = append(candidates, b.field)
+		}
+	}
+	if field := c.evidence.devices.findSeparator(candidates); field >= 0 {
+		return strings.Join(append(slices.Clone(c.Tags), c.header.names[field]), ",")
+	}
+	return ""
 }
 
 // printAssumptions says in one line what no flag has asked for.
 func (c *csvCodec) printAssumptions() {
-	var parts []string
+	var phrases []string
 	if c.given.Delimiter == 0 && c.Format.Delimiter != ',' {
-		parts = append(parts, "the delimiter "+delimiterFlag(c.Format.Delimiter))
+		phrases = append(phrases, "the delimiter "+delimiterFlag(c.Format.Delimiter))
 	}
 	if c.Format.DecimalComma && !c.given.DecimalComma {
-		parts = append(parts, "decimal commas")
+		phrases = append(phrases, "decimal commas")
 	}
-	parts = append(parts, c.reading.describe()...)
+	phrases = append(phrases, c.decisions...)
 	if h := &c.header; len(h.time) > 1 && len(c.TimeColumns) == 0 {
-		parts = append(parts, fmt.Sprintf("the time in %s and %s", h.names[h.time[0]], h.names[h.time[1]]))
+		phrases = append(phrases, fmt.Sprintf("the time in %s and %s", h.names[h.time[0]], h.names[h.time[1]]))
+	}
+	if c.summary.local && c.Zone == nil && c.zone.zone != nil {
+		phrases = append(phrases, fmt.Sprintf("the header's time zone %s", c.zone.zone))
+	}
+	if markers := c.markers(); markers.count > 0 {
+		phrases = append(phrases, fmt.Sprintf("no value in %s such as %q in line %v",
+			screen.Count(markers.count, "cell"), markers.text, markers.line))
 	}
 	if c.parts.headers > 0 {
-		parts = append(parts, fmt.Sprintf("%d joined files", c.parts.headers+1))
+		phrases = append(phrases, fmt.Sprintf("%d joined files", c.parts.headers+len(c.files)))
 	}
-	if len(parts) > 0 {
-		fmt.Fprintf(c.Log, "Assuming %s.\n", strings.Join(parts, ", "))
+	if len(phrases) > 0 {
+		fmt.Fprintf(c.Log, "Assuming %s.\n", strings.Join(phrases, ", "))
 	}
 }
 
-// fieldError is the fault of one field. Its text is made only on demand, because most are just counted.
-type fieldError struct {
-	name  string
-	cause error
+// markers returns the cells that are stored as NULL because of a text such as NaN.
+func (c *csvCodec) markers() (all sample) {
+	for _, b := range c.bindings {
+		if b.Type.Numeric() || b.Type == col.TypeBool {
+			all.merge(c.evidence.profiles[b.field].markers)
+		}
+	}
+	return all
 }
-
-func (e fieldError) Error() string { return e.name + ": " + e.cause.Error() }
-func (e fieldError) Unwrap() error { return e.cause }
-
-var errNoTime = errors.New("the timestamp is missing")

@@ -59,12 +59,17 @@ type timeReader struct {
 	precision   col.Precision
 	defaultUnit time.Duration // of a number, if format is empty
 	now         time.Time
-	rival       *time.Location // the cluster's zone, if no flag has chosen between it and UTC
+	rival       *time.Location // another zone that the times may have, if any
 
 	allowUnlikely bool // skip checkUnit
 }
 
 func (t timeReader) hasPattern() bool { return t.format != "" && units[t.format] == 0 }
+
+// isPlausible reports whether a number that gives the time at needs no --time-format.
+func (t timeReader) isPlausible(at time.Time) bool {
+	return !at.Before(firstPlausible) && !at.After(t.now.AddDate(1, 0, 0))
+}
 
 // read converts the time of a row. s has no outer spaces. With errRepeated, it returns the earlier instant.
 func (t timeReader) read(s string) (timestamp, error) {
@@ -101,7 +106,7 @@ func (t timeReader) checkUnit(s string, at time.Time) error {
 		return nil
 	}
 	return fmt.Errorf("%.40q as '%s' is %s: use --time-format %s, or confirm it with --allow-unlikely-times",
-		s, t.format, at.Format(longDate), strings.Join(formats, " or "))
+		s, t.format, at.Format(longDate), describeFormats(formats))
 }
 
 // readValue converts a value of any other TIMESTAMP column. It also accepts all that Export writes.
@@ -153,7 +158,7 @@ func (t timeReader) convert(s string) (timestamp, error) {
 		return t.timestampOf(at)
 	}
 	at, ok := parseUnixTime(s, t.defaultUnit)
-	if !ok || at.Before(firstPlausible) || at.After(t.now.AddDate(1, 0, 0)) {
+	if !ok || !t.isPlausible(at) {
 		return timestamp{}, errNotTime
 	}
 	return t.timestampOf(at)
@@ -184,8 +189,9 @@ func (t timeReader) convertISO(s string) (timestamp, error) {
 	ts, err := t.timestampOf(at)
 	ts.local = local
 	if local && t.rival != nil {
-		_, offset := at.In(t.rival).Zone()
-		ts.shifted = offset != 0
+		_, own := at.In(t.zone).Zone()
+		_, other := at.In(t.rival).Zone()
+		ts.shifted = own != other
 	}
 	return ts, cmp.Or(err, zoneErr)
 }
@@ -294,94 +300,4 @@ func parseUnixTime(s string, unit time.Duration) (time.Time, bool) {
 	}
 	at := time.Unix(seconds, n%perSecond*(1e9/perSecond)+nanos).UTC()
 	return at, hasFourDigitYear(at)
-}
-
-var swapDayAndMonth = strings.NewReplacer("%d", "%m", "%m", "%d")
-
-// swappedFormat returns the pattern of t with day and month swapped, if s matches that.
-func (t timeReader) swappedFormat(s string) string {
-	if !t.hasPattern() {
-		return ""
-	}
-	t.format = swapDayAndMonth.Replace(t.format)
-	if _, err := t.convert(s); err != nil {
-		return ""
-	}
-	return t.format
-}
-
-// word matches what may be the name of a month or a zone, such as Mrz or CEST.
-var word = regexp.MustCompile(`\pL{3}`)
-
-// explain returns the error for an s that does not have the format of t.
-func (t timeReader) explain(s string) error {
-	if format := t.swappedFormat(s); format != "" {
-		return fmt.Errorf("%w in %.40q: use --time-format '%s'", errSwapped, s, format)
-	}
-	switch formats := t.fittingFormats(s); {
-	case len(formats) > 0:
-		return fmt.Errorf("%.40q needs --time-format %s", s, strings.Join(formats, " or "))
-	case isDecimal(s) && len(leadingDigits(s, len(s))) == len("46093"):
-		return fmt.Errorf("%.40q seems to be a spreadsheet's count of days: format the column as a date, and save the file again", s)
-	case strings.HasPrefix(s, "'"):
-		return fmt.Errorf("%.40q is in single quotes: for a file from TDengine, use --format taos", s)
-	case !strings.ContainsAny(s, digits): // such as Total, which no format can read
-		return fmt.Errorf("%.40q is not a time", s)
-	case t.hasPattern():
-		return fmt.Errorf("%.40q is not a time of the format '%s'", s, t.format)
-	case word.MatchString(s):
-		return fmt.Errorf("%.40q is not a time such as 2026-03-01 08:00:00: a month must be a number or English, "+
-			"and a zone an offset; describe other forms with --time-format", s)
-	}
-	return fmt.Errorf("%.40q is not a time such as 2026-03-01 08:00:00: describe other forms with --time-format", s)
-}
-
-// commonFormats lists the values of --time-format that errors suggest.
-var commonFormats = func() []string {
-	formats := []string{"s", "ms", "us", "ns", "%Y%m%d", "%Y%m%d%H", "%Y%m%d%H%M", "%Y%m%d%H%M%S", "%Y%m%d%H%M%S%f"}
-	for _, date := range []string{
-		"%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%Y/%m/%d", "%d-%m-%Y", "%m-%d-%Y", "%d-%b-%Y", "%d.%m.%y", "%d/%m/%y", "%m/%d/%y", "%d-%b-%y",
-	} {
-		for _, clock := range []string{
-			"", " %H:%M", " %H:%M:%S", " %H.%M.%S", " %I:%M %p", " %I:%M:%S %p", " %H:%M:%S%z", " %H:%M:%S %z", "T%H:%M:%S", "T%H:%M:%S%z",
-		} {
-			formats = append(formats, date+clock)
-		}
-	}
-	return formats
-}()
-
-const longDate = "2 January 2006"
-
-// isLikely reports whether the result at suggests that the format of t is the right one.
-func (t timeReader) isLikely(at time.Time) bool {
-	firstYear := 1900
-	if !t.hasPattern() {
-		firstYear = 1980 // a number in too small a unit is a time in the 1970s
-	}
-	return at.Year() >= firstYear && at.Year() < t.now.Year()+100
-}
-
-// fittingFormats describes the common formats in which s is a likely time, each with that time.
-func (t timeReader) fittingFormats(s string) (found []string) {
-	if !strings.ContainsAny(s, digits) {
-		return nil
-	}
-
-	var previous string
-	var previousAt time.Time
-	for _, format := range commonFormats {
-		other := timeReader{format: format, zone: time.UTC, precision: col.Millisecond, now: t.now}
-		if !other.hasPattern() && !isDecimal(s) {
-			continue
-		}
-		ts, err := other.convert(s)
-		at := other.precision.Time(ts.ticks)
-		isSameAgain := len(found) > 0 && strings.HasPrefix(format, previous) && at.Equal(previousAt) // a date alone fits any clock
-		if err == nil && other.isLikely(at) && !isSameAgain {
-			previous, previousAt = format, at
-			found = append(found, fmt.Sprintf("'%s' (%s)", format, at.Format(longDate)))
-		}
-	}
-	return found
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func testTimes(format string, zone *time.Location) timeReader {
+func timesOf(format string, zone *time.Location) timeReader {
 	now := time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)
 	return timeReader{format: format, zone: zone, precision: col.Millisecond, defaultUnit: time.Millisecond, now: now}
 }
@@ -36,7 +36,7 @@ func TestReadTime(t *testing.T) {
 		{"", "2026-12-31 24:00", "2026-12-31T23:00:00Z"},
 		{"", "2026-02-28T24:00:00.000Z", "2026-03-01T00:00:00Z"},
 		{"", "2026-12-31 24:01", "describe other forms with --time-format"},
-		{"", "01.12.26 08:00", "needs --time-format '%d.%m.%y %H:%M' (1 December 2026)"},
+		{"", "01.12.26 08:00", "needs --time-format '%d.%m.%y %H:%M' (1 December 2026) or '%y.%m.%d %H:%M' (26 December 2001)"},
 		{"%d.%m.%Y %H:%M", "01.12.2026", "2026-11-30T23:00:00Z"},
 		{"%d.%m.%Y %H:%M", "01.12.2026 24:00", "2026-12-01T23:00:00Z"},
 		{"s", "1796112000,251", "2026-12-01T08:00:00.251Z"},
@@ -56,13 +56,13 @@ func TestReadTime(t *testing.T) {
 		{"%d.%m.%Y %H:%M", "25.10.2026 02:30", "--timezone +02:00 for the first time, or --timezone +01:00 for the second"},
 		{"%d.%m.%Y", "31.11.2026", "of the format '%d.%m.%Y'"},
 		{"%d/%m/%Y", "12/13/2026", "use --time-format '%m/%d/%Y'"},
-		{"%d/%m/%Y", "01/12/26", "'%d/%m/%y' (1 December 2026) or '%m/%d/%y' (12 January 2026)"},
+		{"%d/%m/%Y", "01/12/26", "'%d/%m/%y' (1 December 2026) or '%m/%d/%y' (12 January 2026) or '%y/%m/%d' (26 December 2001)"},
 		{"%m/%d/%y %I:%M %p", "12/1/26 12:05 am", "2026-11-30T23:05:00Z"},
 		{"%m/%d/%y %I:%M %p", "12/1/99 12:05 PM", "1999-12-01T11:05:00Z"},
 		{"%m/%d/%y %I:%M %p", "12/1/99 13:05 PM", "of the format '%m/%d/%y %I:%M %p'"},
 		{"%d/%b/%Y:%H:%M:%S %z", "25/Oct/2026:02:30:00 +0100", "2026-10-25T01:30:00Z"},
 	} {
-		ts, err := testTimes(c.format, berlin).read(c.text)
+		ts, err := timesOf(c.format, berlin).read(c.text)
 		got := col.Millisecond.Time(ts.ticks).Format(time.RFC3339Nano)
 		if ts.truncated {
 			got += " truncated"
@@ -77,7 +77,7 @@ func TestReadTime(t *testing.T) {
 }
 
 func TestTimeBeyondNanoseconds(t *testing.T) {
-	times := testTimes("", time.UTC)
+	times := timesOf("", time.UTC)
 	times.precision = col.Nanosecond
 	if ts, err := times.read("9999-12-31"); err == nil {
 		t.Errorf("got %+v, want an error", ts)
@@ -105,11 +105,11 @@ func FuzzTime(tf *testing.F) {
 	f.Add("s", "-1.5")
 	f.Fuzz(func(t *testing.T, format, text string) {
 		ParseZone(text)
-		if (Options{Syntax: CSV, TimeFormat: format}).Check() == nil {
-			testTimes(format, time.FixedZone("", 3600)).readValue(text)
+		if CheckFormat(format) == nil {
+			timesOf(format, time.FixedZone("", 3600)).readValue(text)
 		}
 		for pattern, layout := range map[string]string{"%d.%m.%Y %H:%M:%S": "2.1.2006 15:04:05", "%b %d %y %I:%M %p": "Jan 2 06 3:04 PM"} {
-			got, err := testTimes(pattern, time.UTC).read(text)
+			got, err := timesOf(pattern, time.UTC).read(text)
 			want, wantErr := time.Parse(layout, text)
 			if err == nil && wantErr == nil && got.ticks != want.UnixMilli() {
 				t.Errorf("%q: got %d, want %s", text, got.ticks, want)

@@ -18,6 +18,12 @@ import (
 // maxVarcharBytes is the largest length that a type can declare.
 const maxVarcharBytes = 65517
 
+// Format is a dialect of CSV.
+type Format csvformat.Format
+
+// String describes f in messages and checkpoints.
+func (f Format) String() string { return csvformat.Format(f).String() }
+
 // cellReader converts fields to values.
 type cellReader struct {
 	format        Format
@@ -54,7 +60,7 @@ func (c *cellReader) unguard(n *notes, text string) string {
 	if c.format.RawText {
 		return text
 	}
-	text, changed := csvformat.Unguard(text)
+	text, changed := csvformat.Format(c.format).Unguard(text)
 	n.unguarded += int32(count(changed))
 	return text
 }
@@ -99,7 +105,7 @@ func (c *cellReader) value(n *notes, field Field, column *col.Column) (col.Value
 
 // number converts a text for a numeric or boolean column.
 func (c *cellReader) number(text string, column *col.Column) (col.Value, error) {
-	plain := plainMinus(text)
+	plain := plainSign(text)
 	switch {
 	case c.isState(text):
 		plain = strconv.Itoa(count(containsFold(c.trues, text)))
@@ -109,6 +115,9 @@ func (c *cellReader) number(text string, column *col.Column) (col.Value, error) 
 
 	v, err := parseNumber(plain, column.Type, c.format.DecimalComma)
 	if err != nil || column.CheckValue(v) != nil {
+		if c.isMarker(text) {
+			return col.Value{}, nil
+		}
 		return v, fmt.Errorf("'%.40s' is not a valid %s%s", text, column.Type, c.numberAdvice(text, column))
 	}
 	if column.Type == col.TypeDouble && roundsInteger(plain, v.Float) {
@@ -129,10 +138,16 @@ func roundsInteger(s string, x float64) bool {
 
 // commonNulls lists, in lower case, what other programs write for a missing number.
 var commonNulls = []string{
-	"na", "n/a", "n.a.", "#n/a", "#nv", "nan", "-nan", "inf", "+inf", "-inf", "infinity", "-infinity", "none", "nil", `\n`,
-	"-", "--", "---", "?", "#div/0!", "#value!", "#num!", "#ref!", "#wert!", "#zahl!", "no data", "undefined", "∞", "-∞",
-	"–", "—", "<na>", "(null)", "#name?", "#null!", "1.#qnan", "-1.#qnan", "1.#ind", "-1.#ind", "1.#inf", "-1.#inf",
+	"na", "n/a", "n.a.", "#n/a", "#nv", "nan", "-nan", "none", "nil", `\n`, "-", "--", "---", "–", "—", "?", "no data", "undefined",
+	"#div/0!", "#value!", "#num!", "#ref!", "#wert!", "#zahl!", "#name?", "#null!", "<na>", "(null)",
+	"1.#qnan", "-1.#qnan", "1.#ind", "-1.#ind",
 }
+
+// infinities lists, in lower case, what other programs write for a reading beyond the range of its sensor.
+var infinities = []string{"inf", "+inf", "-inf", "infinity", "-infinity", "∞", "-∞", "1.#inf", "-1.#inf"}
+
+// isMarker reports whether s means NULL in a numeric or boolean column, although no flag says so.
+func (c *cellReader) isMarker(s string) bool { return containsFold(commonNulls, s) && !c.isState(s) }
 
 // commonStates lists, in lower case, words that are values even among numbers.
 var commonStates = []string{
@@ -146,7 +161,7 @@ func (c *cellReader) numberAdvice(s string, column *col.Column) string {
 	n := notationOf(s)
 	_, fractionErr := parseNumber(s, col.TypeDouble, c.format.DecimalComma)
 	switch {
-	case containsFold(commonNulls, s):
+	case containsFold(infinities, s):
 		return fmt.Sprintf(": if it means no value, use --null '%s'", s)
 	case column.Type == col.TypeBool && n == notNumber, containsFold(commonStates, s):
 		return ": " + stateAdvice
@@ -156,4 +171,28 @@ func (c *cellReader) numberAdvice(s string, column *col.Column) string {
 		return fmt.Sprintf(": to store fractions, use ALTER TABLE with MODIFY COLUMN %s DOUBLE", quoteName(column.Name))
 	}
 	return ""
+}
+
+// notes holds what the summary should mention about some fields.
+type notes struct {
+	unguarded        int32 // the texts that have lost an apostrophe
+	truncated, local bool  // as in timestamp, for any time
+	shifted          bool  // likewise
+	garbled          bool  // a text has bytes that the encoding lacks
+	nullText         bool  // a text is the word NULL without quotes
+	trimmed          bool  // a tag has lost spaces
+}
+
+func (n *notes) merge(other notes) {
+	n.unguarded += other.unguarded
+	n.truncated = n.truncated || other.truncated
+	n.local = n.local || other.local
+	n.shifted = n.shifted || other.shifted
+	n.garbled = n.garbled || other.garbled
+	n.nullText = n.nullText || other.nullText
+	n.trimmed = n.trimmed || other.trimmed
+}
+
+func (n *notes) noteTime(ts timestamp) {
+	n.merge(notes{truncated: ts.truncated, local: ts.local, shifted: ts.shifted})
 }

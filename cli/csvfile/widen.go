@@ -39,7 +39,7 @@ func (c *csvCodec) fitTexts(stored map[int]binding) {
 			continue
 		}
 		c.bindings[i].Length = stored[b.field].Length
-		if longest := c.profiles[b.field].maxBytes; longest > stored[b.field].Length {
+		if longest := c.evidence.profiles[b.field].maxBytes; longest > stored[b.field].Length {
 			c.bindings[i].Length = varcharLength(longest)
 		}
 	}

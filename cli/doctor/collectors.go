@@ -4,13 +4,14 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/cli/collector"
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// checkCollectors warns of each collector that sends more than its file can write while a data host is dead.
+// checkCollectors warns of each collector that needs a renewal: it sends more than its file can write while a data host is
+// dead, or its file was made for another release of Telegraf.
 func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Finding) {
-	hasOtherHost := slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Dnode != 0 && m.Dnode != s.Dnode })
-	if s.Service == "none" || !hasOtherHost {
+	if s.Service == "none" {
 		return nil
 	}
 	senders, err := h.Query(ctx, "SHOW SENDERS")
@@ -18,16 +19,26 @@ func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Fin
 		return []Finding{warning("collector", "run SHOW SENDERS", "cannot list the collectors: %v", err)}
 	}
 
-	used := senders.Index("ceiling_percent")
+	const renew = "run tnode collector renew FILE; see tnode help data/collectors#renew-a-file"
+	hasOtherHost := slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Dnode != 0 && m.Dnode != s.Dnode })
 	for row := range senders.Data {
-		percent, _ := senders.Int(row, used) // NULL if the ceiling is unknown
-		if percent <= 100 {
-			continue
+		cell := func(column string) string {
+			if i := senders.Index(column); i >= 0 {
+				return senders.Text(row, i)
+			}
+			return "" // the host has an earlier release
 		}
-		cell := func(column string) string { return senders.Text(row, senders.Index(column)) }
-		list = append(list, warning("collector", "run tnode collector renew FILE; see tnode help data/collectors#renew-a-file",
-			"collector %s at %s would lose values while a host is dead: it sends %s rows a second, %d%% of what its file then sustains",
-			cell("user_name"), cell("address"), cell("rows_per_second"), percent))
+		percent, _ := senders.Int(row, senders.Index("ceiling_percent")) // NULL if the ceiling is unknown
+		switch {
+		case hasOtherHost && percent > 100:
+			list = append(list, warning("collector", renew,
+				"collector %s at %s would lose values while a host is dead: it sends %s rows a second, %d%% of what its file then sustains",
+				cell("user_name"), cell("address"), cell("rows_per_second"), percent))
+		case cell("state") == "active" && collector.NeedsRenewal(cell("telegraf"), cell("mqtt_for")):
+			list = append(list, warning("collector", renew,
+				"collector %s at %s runs Telegraf %s with a file for another release: if it reads MQTT, it may store retained messages again",
+				cell("user_name"), cell("address"), cell("telegraf")))
+		}
 	}
 	return list
 }

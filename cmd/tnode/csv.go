@@ -46,7 +46,9 @@ func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, config clie
 	}
 
 	switch {
-	case c.NArg() != 1 || job.Path == "":
+	case job.Path == "":
+		err = errors.New("expected the name of a file")
+	case c.NArg() > 1 && c.Command.Name == "export":
 		err = errors.New("expected the name of one file")
 	case syntax == csvfile.LineProtocol && job.Table.Database != "" && job.Table.Name == "":
 		err = sql.CheckDatabaseName(job.Table.Database)

@@ -74,7 +74,7 @@ func TestCSVRejects(t *testing.T) {
 		";;;", "2026-07-01 08:00;p;1,5;Köln", "2026-07-02;p;;Köln", "2026-07-02;Z;;", "2026-07-02;ä;;", "2026-07-03;ä;;",
 	}, "\r\n")), 0o600)
 	importAs := func(user string) []string {
-		return csvArgs("import", h.HTTP, "d.s", "-u", user, "--password-file", password, "--delimiter", ";", "--decimal-comma", "--timezone", "Europe/Berlin", in)
+		return csvArgs("import", h.HTTP, "d.s", "-u", user, "--password-file", password, "--delimiter", ";", "--decimal-comma", "--timezone", "Europe/Berlin", "--keep-last", in)
 	}
 	expectExit(t, 1, "Permission denied", importAs("reader"))
 	programs.Query(t, c, "ALTER DATABASE d READONLY 1")

@@ -10,22 +10,26 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
+	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
 func importCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Usage: "insert the lines of a CSV or line protocol file", ArgsUsage: "FILE",
-		Description: "A header names the columns of a CSV file. FILE may be compressed with gzip, and - is standard input.\n" +
-			"To resume an interrupted import, run the same command again.\n" +
+		Name: "import", Usage: "insert the lines of CSV files, workbooks or line protocol", ArgsUsage: "FILE...",
+		Description: "A header names the columns. A FILE may be compressed with gzip or be a ZIP archive, and - is standard input.\n" +
+			"All files are checked before any is stored. To resume an interrupted import, run the same command again.\n" +
 			"The exit code is 4 if some lines were rejected and all others were stored. It is 1, and nothing is stored, " +
-			"if the file is ambiguous or most lines overwrite each other.",
+			"if a file is ambiguous or two lines give one cell different values.",
 		Flags: csvFlags(
 			&cli.BoolFlag{
 				Name:  "dry-run",
 				Usage: "read the whole file, show the schema, the first rows and the summary, and store nothing",
 			},
 			&cli.BoolFlag{Name: "create", Usage: "create a super table from the columns of the file, or add those that it lacks"},
-			&cli.StringFlag{Name: "tags", Usage: "with --create, the comma-separated `COLUMNS` that identify a device"},
+			&cli.StringFlag{Name: "tags", Usage: "with --create, the comma-separated `COLUMNS` that identify a device; '' for one device"},
+			&cli.StringFlag{Name: "text", Usage: "with --create, the comma-separated `COLUMNS` that hold texts, even such as 1234"},
+			&cli.BoolFlag{Name: "keep-last", Usage: "let a line correct the values of an earlier one with the same device and time"},
+			&cli.GenericFlag{Name: "sheet", Value: new(textList), Usage: "`NAME` of the sheet of a workbook; repeat the flag for several"},
 			&cli.StringFlag{
 				Name:  "format",
 				Value: string(csvfile.CSV),
@@ -48,13 +52,13 @@ func importCommand() *cli.Command {
 			},
 			&cli.StringFlag{
 				Name:        "timezone",
-				DefaultText: "UTC, if that is the cluster's zone",
+				DefaultText: "the zone in the header, or UTC if that is the cluster's zone",
 				Usage:       "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00",
 			},
 			&cli.GenericFlag{
 				Name:  "null",
 				Value: new(textList),
-				Usage: "`TEXT` that means no value, such as NA; repeat the flag for several",
+				Usage: "`TEXT` that means no value, such as -999; repeat the flag for several",
 			},
 			&cli.GenericFlag{
 				Name:  "true",
@@ -64,6 +68,10 @@ func importCommand() *cli.Command {
 			&cli.GenericFlag{Name: "false", Value: new(textList), Usage: "`WORD` that means false or 0, such as Stopped"},
 			&cli.GenericFlag{Name: "set", Value: new(textList), Usage: "`TAG=VALUE` for all lines of a file that lacks the tag"},
 			&cli.StringFlag{Name: "columns-as", Usage: "store each value as a row of its own, with the name of its column in `TAG`"},
+			&cli.StringFlag{
+				Name:  "split",
+				Usage: "`COLUMN=PATTERN` that cuts the names of signals into tags and a column, such as 'signal=Dairy.{unit}.{field}'",
+			},
 			&cli.StringFlag{Name: "skip-columns", Usage: "comma-separated `COLUMNS` to omit"},
 			&cli.IntFlag{Name: "skip-lines", Usage: "ignore the first `N` lines, instead of finding the header"},
 			&cli.StringFlag{Name: "header", Usage: "comma-separated `NAMES` of the columns, if no line names them"},
@@ -120,6 +128,8 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 	}
 
 	o = csvfile.Options{
+		Paths:       c.Args().Slice(),
+		Sheets:      *c.Generic("sheet").(*textList),
 		Syntax:      csvfile.Syntax(c.String("format")),
 		Encoding:    c.String("encoding"),
 		TimeFormat:  c.String("time-format"),
@@ -134,10 +144,13 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 		SkipLines:   c.Int("skip-lines"),
 		Create:      c.Bool("create"),
 		Tags:        list("tags"),
+		Text:        list("text"),
+		KeepLast:    c.Bool("keep-last"),
 		DryRun:      c.Bool("dry-run"),
 		Rejects:     cmp.Or(c.String("rejects"), name+".rejected"),
 
 		SkipLinesGiven:     c.IsSet("skip-lines"),
+		TagsGiven:          c.IsSet("tags"),
 		DecimalGiven:       c.IsSet("decimal-comma"),
 		AllowUnlikelyTimes: c.Bool("allow-unlikely-times"),
 	}
@@ -147,5 +160,16 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 			return o, fmt.Errorf("--timezone: %w", err)
 		}
 	}
+	if o.Split, err = splitFlag(c); err != nil {
+		return o, err
+	}
 	return o, o.Check()
+}
+
+// splitFlag returns the value of --split, or nil if it is not set.
+func splitFlag(c *cli.Context) (*split.Pattern, error) {
+	if !c.IsSet("split") {
+		return nil, nil
+	}
+	return split.Parse(c.String("split"))
 }

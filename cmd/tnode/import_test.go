@@ -37,7 +37,6 @@ func TestImportDoesNotMisread(t *testing.T) {
 	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
 	const both = "[[2026-12-01T08:00:00.000Z] [2026-12-01T09:00:00.000Z]]"
 	for table, test := range map[string]struct{ lines, format string }{
-		"unix_seconds":  {"1796112000,p1,1.5\n1796115600,p1,1.5\n", "s"},
 		"compact_times": {"20261201080000,p1,1.5\n20261201090000,p1,1.5\n", "%Y%m%d%H%M%S"},
 		"three_pumps":   {lines: "2026-12-01 09:00,p1,1\n2026-12-01 08:00,p1,1\n2026-12-01 09:00,p2,1\n2026-12-01 09:00,p3,1\n"},
 	} {
@@ -47,7 +46,7 @@ func TestImportDoesNotMisread(t *testing.T) {
 			want := "Imported 2 rows into d." + table + ", from 2026-12-01T08:00:00Z to 2026-12-01T09:00:00Z.\n"
 			refusal := "needs --time-format '" + test.format + "'"
 			if test.format == "" {
-				refusal = "3 of 4 lines overwrite each other, such as lines 2 and 4"
+				refusal = "--create --tags pump"
 			}
 			expectExit(t, 1, refusal, csvArgs("import", h.HTTP, "d."+table, file))
 			checkData(t, c, "SELECT ts FROM d."+table, "[]")
@@ -98,7 +97,7 @@ func TestImportForeignFiles(t *testing.T) {
 	const plain = "time,pump,v\n2026-12-01 08:00:00.0001,a,1\n"
 	run(1, "--create", "plain", plain)
 	run(1, "truncated or damaged", "plain", gzipped(plain)[:30], "--create")
-	run(1, "--null 'NA'", "plain", plain+"2026-12-02,a,NA\n", "--create")
+	run(1, "--null 'Bad'", "plain", plain+"2026-12-02,a,Bad\n", "--create")
 	run(0, "1 line with a time that is truncated", "plain", plain, "--create")
 	run(1, "drop the table", "plain", plain, "--create", "--tags", "pump")
 	run(0, "are read as UTC", "plain", "2026-12-02,2\n", "--header", "ts,v")
@@ -143,7 +142,7 @@ func TestImportSecondFile(t *testing.T) {
 	run(1, "would round the integer", "panel", "2026-10-26,flow,-89490200001234567891,on\n")
 	run(1, "would round the integer", "panel", "2026-10-26,flow,9007199254740993,on\n")
 	run(0, "Imported 2 rows", "panel", "2026-10-26,flow,1152921504606846976,on\n2026-10-27,flow,1152921504606847000,on\n")
-	run(1, "2 of 2 lines overwrite each other", "plain", "2026-10-26,a,1,on\n2026-10-26,b,2,on\nbad\n")
+	run(1, "lines 2 and 3 give", "plain", "2026-10-26,a,1,on\n2026-10-26,b,2,on\nbad\n")
 
 	programs.Query(t, c, "CREATE USER writer PASS 'taosdata1'")
 	programs.Query(t, c, "GRANT INSERT ON d.plain TO writer")
@@ -167,7 +166,7 @@ func TestImportEmptyColumn(t *testing.T) {
 		run(0, "ADD COLUMN", table, full, "--create", "--dry-run")
 		run(1, "add it with --create", table, full)
 		run(1, "not one of its tags", table, full, "--create", "--tags", "Code")
-		run(1, "--null 'NA'", table, "2026-10-25,a,,2,1\n2026-10-26,a,,3,NA\n", "--create")
+		run(1, "--null 'Bad'", table, "2026-10-25,a,,2,1\n2026-10-26,a,,3,Bad\n", "--create")
 		run(0, "Imported 2 rows", table, full, "--create", "--tags", tags)
 	}
 	run(0, "Imported 2 rows", "reversed", full, "--create")
@@ -196,7 +195,7 @@ func TestImportLineProtocol(t *testing.T) {
 	checkRejectedLines(t, file, "7", "10", "11")
 	checkData(t, c, "SELECT a, v, s FROM `Plant`.m ORDER BY a", "[[1 1.5 two\nlines] [2 3 <nil>]]")
 
-	expectExit(t, 1, "2 of 2 lines overwrite each other", args(importFile(t, "fast a=1,b=1 1796112000000000001\nfast b=2,a=2 1796112000000000002\n")))
+	expectExit(t, 1, "a finer one", args(importFile(t, "fast a=1,b=1 1796112000000000001\nfast b=2,a=2 1796112000000000002\n")))
 
 	// The host names these lines at once. A string with a line break must not shift their numbers.
 	mixed := importFile(t, "m s=\"a\nb\" 1796112001\nm v=true 1796112002\nm v=1 1796112003\nm v=\"x\" 1796112004\n")
@@ -298,4 +297,35 @@ func TestImportIntoPlant(t *testing.T) {
 	checkData(t, c, "SELECT signal, line, v FROM d.history ORDER BY v", "[[FT01 1 1.5] [FT02 1 2.5] [FT02 1 3.5] [FT02 2 4.5] [FT03 <nil> 5.5]]")
 	run(0, "DOUBLE) TAGS (line VARCHAR(16), site VARCHAR(16), signal VARCHAR(16));\nImported 3 rows", "long", wide,
 		"--create", "--tags", "Line", "--set", "site=a", "--columns-as", "signal")
+}
+
+// Several files make one table, and no line replaces the value of another.
+func TestImportSeveralFiles(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	run := func(code int, text, table string, args ...string) {
+		t.Helper()
+		expectExit(t, code, text, csvArgs("import", h.HTTP, "d."+table, args...))
+	}
+
+	flow := importFile(t, "Time,Flow\n2026-03-14 08:00,1\n2026-03-14 09:00,NaN\n")
+	level := importFile(t, "Level,Time\nm,\n5,2026-03-14 08:00\n6,2226-03-14 09:00\n")
+	correction := importFile(t, "Time,Flow\n2026-03-14 08:00,2\n")
+	run(1, "--keep-last", "basin", "--create", flow, level, correction)
+	checkData(t, c, "SHOW d.STABLES", "[]")
+	run(4, "Imported 2 rows into d.basin, from 2026-03-14T08:00:00Z to 2026-03-14T09:00:00Z", "basin", "--create", "--keep-last", flow, level, correction)
+	checkData(t, c, "SELECT flow, level FROM d.basin", "[[2 5] [<nil> <nil>]]")
+	if rejected, err := os.ReadFile(flow + ".rejected"); !strings.Contains(string(rejected), "\n4,2,"+level+",") {
+		t.Errorf("got %s and %v", rejected, err)
+	}
+
+	run(0, "merge into one row", "basin", importFile(t, "Time,Flow,Level\n2026-03-14 09:00,3,\n2026-03-14 09:00,,7\n"))
+	checkData(t, c, "SELECT flow, level FROM d.basin", "[[2 5] [3 7]]")
+
+	signals := importFile(t, "time,signal,value\n2026-03-14,D.a.t,1\n2026-03-14,D.b.t,Bad\n2026-03-14,D.a.run,true\n2026-03-15,D.a.t,2\n")
+	run(0, "Imported 3 rows", "pa", "--create", "--split", "signal=D.{unit}.{field}", signals)
+	run(0, "Imported 1 row", "pa", "--columns-as", "signal", "--split", "signal=D.{unit}.{field}", importFile(t, "time,D.a.run\n2026-03-15,0\n"))
+	checkData(t, c, "SELECT unit, t, run, t_text FROM d.pa ORDER BY unit, ts", "[[a 1 1 <nil>] [a 2 0 <nil>] [b <nil> <nil> Bad]]")
+	run(1, "unit is not one of its tags", "basin", "--create", "--split", "signal=D.{unit}.{field}", signals)
 }

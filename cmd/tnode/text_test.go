@@ -59,7 +59,7 @@ func testReport(t *testing.T, host string, c *client.Client) {
 		},
 		{
 			"--timezone America/Chicago --raw-text", "&conn_tz=America/Chicago&raw_text=true",
-			"+month,m3,t,o,r,n\n2026-07-01 00:00:00,-3545.5,=Öl;1,true,\\x01,\n", "",
+			"+month,m3,t,o,r,n\n2026-07-01 00:00:00,-3545.5,\"=Öl;1\",true,\\x01,\n", "",
 		},
 	} {
 		args := append([]string{"sql", "-h", host, "-d", "w", "--format", "csv", "-s", query}, strings.Fields(f.flags)...)

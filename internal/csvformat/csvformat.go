@@ -41,29 +41,43 @@ func ParseDelimiter(name string) (byte, error) {
 	return 0, errors.New("must be ',', ';', '|' or 'tab'")
 }
 
-// needsGuard reports whether text begins like a formula, after any apostrophes and spaces. Skipping
+// needsGuard reports whether text begins like a formula, after any of the characters in skipped. Skipping
 // apostrophes makes the guard reversible: '=1 is written with two. Some spreadsheets trim spaces.
+func needsGuard(text, skipped string) bool {
+	text = strings.TrimLeft(text, skipped)
+	return text != "" && strings.IndexByte("=+-@\t\r", text[0]) >= 0
+}
+
+// guarded returns the positions in text at which a spreadsheet could find a formula. A spreadsheet that expects another
+// delimiter ignores the quotes around the text, so it also starts a cell after that delimiter, and after a line feed.
 // The console's download repeats this rule in JavaScript.
-func needsGuard(text string) bool {
+func (f Format) guarded(text string) (positions []int) {
+	if needsGuard(text, "' ") {
+		positions = append(positions, 0)
+	}
 	for i := range len(text) {
-		switch text[i] {
-		case '\'', ' ':
-		case '=', '+', '-', '@', '\t', '\r':
-			return true
-		default:
-			return false
+		if c := text[i]; (c == ',' || c == ';' || c == '\n') && c != f.Delimiter && needsGuard(text[i+1:], `' "`) {
+			positions = append(positions, i+1)
 		}
 	}
-	return false
+	return positions
 }
 
 // Unguard returns the text for which Writer.Text writes cell, and whether that differs from cell. It
 // applies to the cells of a header too.
-func Unguard(cell string) (text string, changed bool) {
-	if strings.HasPrefix(cell, "'") && needsGuard(cell) {
-		return cell[1:], true
+func (f Format) Unguard(cell string) (text string, changed bool) {
+	if !strings.Contains(cell, "'") {
+		return cell, false
 	}
-	return cell, false
+	var b strings.Builder
+	start := 0
+	for _, at := range f.guarded(cell) {
+		if cell[at] == '\'' {
+			b.WriteString(cell[start:at])
+			start = at + 1
+		}
+	}
+	return b.String() + cell[start:], start > 0
 }
 
 // Writer appends records to Bytes, one cell at a time. The caller may empty Bytes at any time.
@@ -106,9 +120,15 @@ func (w *Writer) Number(number string) {
 
 // Text appends a text or the name of a column.
 func (w *Writer) Text(text string) {
-	if !w.RawText && needsGuard(text) {
+	if positions := w.guarded(text); positions != nil && !w.RawText {
 		w.Guarded++
-		text = "'" + text
+		var b strings.Builder
+		start := 0
+		for _, at := range positions {
+			b.WriteString(text[start:at] + "'")
+			start = at
+		}
+		text = b.String() + text[start:]
 	}
 	if !w.needsQuotes(text) {
 		w.Plain(text)
@@ -124,7 +144,8 @@ func (w *Writer) needsQuotes(text string) bool {
 		return true
 	}
 	for _, c := range []byte(text) {
-		if c == w.Delimiter || c <= '"' && (c == '"' || c == '\r' || c == '\n') {
+		switch c {
+		case w.Delimiter, ',', ';', '\t', '"', '\r', '\n': // LibreOffice splits at all three delimiters at once
 			return true
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 func TestWriter(t *testing.T) {
 	for format, want := range map[Format]string{
-		{Delimiter: ','}:                     `,-1.5,'=1+1,''-K1,'a,' +x," b","","Null","5"" pipe",a;b`,
-		{Delimiter: ',', DecimalComma: true}: `,"-1,5",'=1+1,''-K1,'a,' +x," b","","Null","5"" pipe",a;b`,
+		{Delimiter: ','}:                     `,-1.5,'=1+1,''-K1,'a,' +x," b","","Null","5"" pipe","a;b"`,
+		{Delimiter: ',', DecimalComma: true}: `,"-1,5",'=1+1,''-K1,'a,' +x," b","","Null","5"" pipe","a;b"`,
 		{';', true, true}:                    `;-1,5;=1+1;'-K1;'a;" +x";" b";"";"Null";"5"" pipe";"a;b"`,
 	} {
 		w := Writer{Format: format}
@@ -32,7 +32,7 @@ func TestWriter(t *testing.T) {
 func TestGuardIsReversible(t *testing.T) {
 	texts := []string{""}
 	for i := 0; len(texts[i]) < 4; i++ {
-		for _, c := range "' =+-@\t\r\",a" {
+		for _, c := range "' =+-@\t\r\",;a" {
 			texts = append(texts, texts[i]+string(c))
 		}
 	}
@@ -43,8 +43,12 @@ func TestGuardIsReversible(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)
 		}
-		got, changed := Unguard(record[0])
+		got, changed := w.Unguard(record[0])
 		isFormula := strings.IndexAny(strings.TrimLeft(record[0], " "), "=+-@\t\r") == 0
+		// Excel splits at semicolons in much of Europe, and then ignores a quote that does not begin a cell.
+		for _, cell := range strings.Split(string(w.Bytes), ";")[1:] {
+			isFormula = isFormula || strings.IndexAny(strings.TrimLeft(cell, ` "`), "=+-@") == 0
+		}
 		if got != text || changed != (w.Guarded == 1) || isFormula {
 			t.Errorf("%q is written as %q, and read as %q", text, w.Bytes, got)
 		}
@@ -86,7 +90,7 @@ func FuzzText(tf *testing.F) {
 		if err != nil || len(record) != 1 {
 			t.Fatalf("%q: got %q and %v", w.Bytes, record, err)
 		}
-		if got, _ := Unguard(record[0]); got != text {
+		if got, _ := w.Unguard(record[0]); got != text {
 			t.Errorf("%q is read as %q", text, got)
 		}
 	})

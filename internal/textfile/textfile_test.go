@@ -5,6 +5,11 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 
 	"golang.org/x/text/encoding/charmap"
 )
@@ -48,4 +53,25 @@ func TestFirstLineDoesNotWait(t *testing.T) {
 			t.Errorf("%q: got %q and %v", file, got, err)
 		}
 	}
+}
+
+// A text reads the same in each encoding with a byte order mark, and its first line is that of the whole.
+func FuzzText(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("a\r\n\ufeffÖl\r𝄞\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		if _, err := ReadAll(strings.NewReader(text)); err != nil || !utf8.ValidString(text) {
+			return
+		}
+		want, _ := ReadAll(strings.NewReader(Mark + text))
+		for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
+			saved, _ := unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(text)
+			got, err := ReadAll(strings.NewReader(saved))
+			line, lineErr := FirstLine(strings.NewReader(saved))
+			first, _, _ := strings.Cut(want, "\n")
+			if err != nil || lineErr != nil || got != want || line != first || strings.Contains(got, "\r") {
+				t.Errorf("got %q, %q, %v and %v, want %q", got, line, err, lineErr, want)
+			}
+		}
+	})
 }

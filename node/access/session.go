@@ -25,6 +25,7 @@ type Session struct {
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 	Internal bool           // the host's own records, which do not count as arriving data
 	Import   bool           // the client has declared its rows to be history, with "Prefer: import"
+	Itemizes bool           // the client gets a list of its rejected lines, as it does with Import
 	Copies   bool           // the rows come from another table or database, like those of a stream, or with "Prefer: import=copy"
 	// NoViews hides all views. An alarm or a stream must not run another account's query with its own rights,
 	// even if a view has taken the name of its dropped table.

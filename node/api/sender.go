@@ -115,6 +115,8 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 		s.table.Deferred(key, err.Error()+"; if that repeats, a batch is too long for the link: see tnode help data/collectors#rate")
 	case status >= http.StatusInternalServerError:
 		s.table.Deferred(key, err.Error())
+	case IsTelegraf(r) && status == http.StatusForbidden: // it keeps its batch, and a REVOKE retires a collector
+		s.table.Deferred(key, err.Error())
 	case status == http.StatusNotFound: // Telegraf creates the database and retries
 		s.table.Refused(key, err.Error())
 	case r.Method == http.MethodPost:
@@ -125,6 +127,14 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 
 // Paced calls senders.Table.Paced.
 func (s *Senders) Paced(k senders.Key, rows, ceiling int64) { s.table.Paced(k, rows, ceiling) }
+
+// Identified calls senders.Table.Identified.
+func (s *Senders) Identified(k senders.Key, telegraf senders.Telegraf) {
+	s.table.Identified(k, telegraf)
+}
+
+// IsTelegraf reports whether Telegraf has sent r.
+func IsTelegraf(r *http.Request) bool { return strings.HasPrefix(r.UserAgent(), "Telegraf") }
 
 // BufferFull calls senders.Table.BufferFull.
 func (s *Senders) BufferFull(k senders.Key, dropped int64) { s.table.BufferFull(k, dropped) }

@@ -87,6 +87,7 @@ func (b *Batch) reject(position int, s *series, reason error) {
 		text = s.name() + ": " + text
 	}
 	if b.rejected.Count == 1 {
+		b.rejected.First = position
 		b.rejected.Position, b.rejected.Reason = fmt.Sprintf("%s %d", b.protocol.Item, position), text
 	}
 	b.rejected.list(position, text, reason)

@@ -114,3 +114,28 @@ func TestCollectorRate(t *testing.T) {
 		t.Errorf("the file of another cluster: got exit code %d: %s", code, out)
 	}
 }
+
+// Telegraf keeps its batch while it lacks the grant, so no sample is discarded.
+func TestRevokedTelegrafDiscardsNothing(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	added := mustRunTnode(t, "collector", "add", "-c", h.Conf, "line2", "-d", "plant")
+	agent := mockTelegraf{t, regexp.MustCompile(`line2:(\w+)`).FindStringSubmatch(added)[1], "handling=lenient"}
+	agent.await(h, "/write?db=plant", "m v=1", http.StatusNoContent, "")
+	query(t, c, "REVOKE INSERT ON plant.* FROM line2")
+	agent.await(h, "/write?db=plant", "m v=2", http.StatusServiceUnavailable, "Forbidden")
+	agent.await(h, "/api/v2/write?bucket=plant", "m v=2", http.StatusForbidden, "")
+	programs.AwaitCell(t, c, "SHOW SENDERS", "state", "failing")
+	programs.AwaitCell(t, c, "SHOW SENDERS", "rejected", "0")
+}
+
+func TestInfluxDB3GetsRejectedLines(t *testing.T) {
+	t.Parallel()
+	h, _ := testhost.Single(t)
+	added := mustRunTnode(t, "collector", "add", "-c", h.Conf, "line2", "-d", "plant")
+	sender := mockTelegraf{t, regexp.MustCompile(`line2:(\w+)`).FindStringSubmatch(added)[1], ""}
+	_, answer := sender.post(h, "/api/v3/write_lp?db=plant", "m v=1\nm v=true\nm v=3\nm v=\n")
+	if !regexp.MustCompile(`"data":\[\{"line_number":2,.*\{"line_number":4,.*partial write of line protocol occurred`).MatchString(answer) {
+		t.Errorf("got %s", answer)
+	}
+}

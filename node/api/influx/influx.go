@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +27,8 @@ import (
 
 // version is the release of InfluxDB that clients see: the last of 1.x, which has both write endpoints.
 const version = "1.8.10"
+
+const pathV3 = "/api/v3/write_lp"
 
 var protocol = &schemaless.Protocol{Name: "influx", Item: "line", TimeColumn: "_ts", ParseSeries: parseSeries}
 
@@ -69,7 +72,7 @@ func Register(server *api.Server, senders *api.Senders, writer *schemaless.Write
 		server.Handle(prefix+"/ping", http.HandlerFunc(ping))
 		server.Handle(prefix+"/health", http.HandlerFunc(health))
 	}
-	server.Handle("/api/v3/write_lp", http.HandlerFunc(h.writeV3))
+	server.Handle(pathV3, http.HandlerFunc(h.writeV3))
 }
 
 // ping and health need no account. The server answers them itself, with 503, while the host cannot serve.
@@ -115,8 +118,12 @@ func respond(w http.ResponseWriter, r *http.Request, result any, err error) {
 	if err != nil {
 		status = statusOf(err)
 		members := map[string]any{"error": err.Error(), "code": errorCodes[status], "message": err.Error()}
-		if rejected, ok := errors.AsType[*schemaless.RejectedError](err); ok && rejected.All != nil {
+		rejected, isPartial := errors.AsType[*schemaless.RejectedError](err)
+		if isPartial && rejected.All != nil {
 			members["rejected"] = rejected.All
+		}
+		if isPartial && r.URL.Path == pathV3 {
+			addLinesV3(members, rejected)
 		}
 		result = members
 	} else if result == nil {
@@ -156,9 +163,29 @@ func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
 
 func (h *handler) writeV3(w http.ResponseWriter, r *http.Request) {
 	err := h.senders.ServeWrite(r, r.URL.Query().Get("db"), statusOf, func(s access.Session, body []byte) error {
+		s.Itemizes = true
 		return h.write(r, s, "", precisionsV3, body)
 	})
 	respond(w, r, nil, api.ApplyPreference(w, r, err))
+}
+
+// addLinesV3 adds the members in which the clients of InfluxDB 3 look for the rejected lines.
+func addLinesV3(members map[string]any, rejected *schemaless.RejectedError) {
+	type line struct {
+		Number  int    `json:"line_number"`
+		Message string `json:"error_message"`
+	}
+	known := rejected.All
+	if known == nil {
+		known = []schemaless.Rejection{{Position: rejected.First, Reason: rejected.Reason}}
+	}
+	var lines []line
+	for _, r := range known {
+		lines = append(lines, line{r.Position, r.Reason})
+	}
+	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(a.Number, b.Number) })
+	members["data"] = lines
+	members["error"] = rejected.Error() + " (partial write of line protocol occurred)" // they require these words
 }
 
 // write stores a batch. ownPrecisions are those of its endpoint, and take precedence over precisions.
@@ -177,6 +204,7 @@ func (h *handler) write(r *http.Request, s access.Session, policy string, ownPre
 	rows, err := writeLines(r.Context(), h.writer, s, body, cmp.Or(ownPrecisions[precision], precisions[precision]))
 	if ceiling := ceilingOf(r); ceiling > 0 {
 		h.senders.Paced(s.Sender(s.Database), rows, ceiling)
+		h.senders.Identified(s.Sender(s.Database), telegrafOf(r))
 	}
 	return err
 }

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"cmp"
 
-	"github.com/cespare/xxhash/v2"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
 // A Point says where a line would be stored.
@@ -12,7 +12,7 @@ type Point struct {
 	Table   string // the name of its child table
 	Time    int64  // in the unit of the line
 	HasTime bool
-	Fields  uint64 // a hash of the keys of its fields, in any order
+	Fields  []schemaless.Field // with the escapes of the line
 }
 
 // ParsePoint parses the line at the start of data as WriteLines does, and returns its length including
@@ -28,9 +28,5 @@ func ParsePoint(data []byte) (_ Point, n int, err error) {
 		return Point{}, 0, err
 	}
 	n = min(len(data)-len(p.rest)+len(newline), len(data))
-	point := Point{Table: series.Table, Time: p.time, HasTime: p.hasTime}
-	for _, f := range p.fields {
-		point.Fields += xxhash.Sum64(f.Key)
-	}
-	return point, n, nil
+	return Point{Table: series.Table, Time: p.time, HasTime: p.hasTime, Fields: p.fields}, n, nil
 }

@@ -1,6 +1,7 @@
 package influx
 
 import (
+	"reflect"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -19,7 +20,7 @@ func FuzzPoint(tf *testing.F) {
 		if err != nil {
 			return
 		}
-		if alone, length, err := ParsePoint(data[:n]); alone != p || length != n || err != nil {
+		if alone, length, err := ParsePoint(data[:n]); !reflect.DeepEqual(alone, p) || length != n || err != nil {
 			t.Errorf("got %+v, %d and %v, want %+v and %d", alone, length, err, p, n)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
@@ -17,8 +18,6 @@ import (
 // unannouncedCeiling is the rate, in lines a second, of Telegraf's output for InfluxDB 2 with its default batch while one
 // host of two is frozen. It does not send a failed batch to the other host, and waits for its next flush instead.
 const unannouncedCeiling = 300
-
-func isTelegraf(r *http.Request) bool { return strings.HasPrefix(r.UserAgent(), "Telegraf") }
 
 // ceilingOf returns the lines a second that the sender of r can write while a host is dead, or 0 if that is unknown.
 func ceilingOf(r *http.Request) int64 {
@@ -31,16 +30,25 @@ func ceilingOf(r *http.Request) int64 {
 
 	// The header "Prefer: handling" marks an output that names all hosts, as tnode collector add has always written it.
 	_, generated := api.Preference(r.Header, "handling")
-	if generated && isTelegraf(r) && strings.HasSuffix(r.URL.Path, "/api/v2/write") {
+	if generated && api.IsTelegraf(r) && strings.HasSuffix(r.URL.Path, "/api/v2/write") {
 		return unannouncedCeiling
 	}
 	return 0
 }
 
+// telegrafOf returns what a request with a ceiling says about its Telegraf. The User-Agent is like "Telegraf/1.41.0 Go/1.27".
+func telegrafOf(r *http.Request) (t senders.Telegraf) {
+	if product, found := strings.CutPrefix(r.UserAgent(), "Telegraf/"); found {
+		t.Version, _, _ = strings.Cut(product, " ")
+		t.MQTTFor, _ = api.Preference(r.Header, "mqtt")
+	}
+	return t
+}
+
 // keepBatch returns the error to send for a request to /write that has ended with err. Telegraf's output for that
 // endpoint drops its batch after any 4xx, so a refused login becomes 503: an operator can still correct it.
 func keepBatch(r *http.Request, err error) error {
-	if err == nil || !isTelegraf(r) || schemaless.IsRejection(err) {
+	if err == nil || !api.IsTelegraf(r) || schemaless.IsRejection(err) {
 		return err
 	}
 	if status := statusOf(err); status == http.StatusUnauthorized || status == http.StatusForbidden {

@@ -2,13 +2,16 @@ package rest
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // No refusal has status 200, and none but that of the runner lets the statement run.
@@ -56,4 +59,23 @@ func TestCSVRefusals(t *testing.T) {
 			t.Errorf("%+v: got %d %q, and ran %q", c, w.Code, w.Body, runner.statement)
 		}
 	}
+}
+
+// Valid parameters keep their meaning when a program encodes them again.
+func FuzzCSVParams(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("q=SELECT%201&delimiter=;&decimal_comma&raw_text=0&conn_tz=Europe/Berlin")
+	f.Fuzz(func(t *testing.T, raw string) {
+		p, err := parseCSVParams(raw)
+		if err != nil {
+			return
+		}
+		again, err := parseCSVParams(url.Values{
+			"q": {p.statement}, "delimiter": {string(p.format.Delimiter)},
+			"decimal_comma": {fmt.Sprint(p.format.DecimalComma)}, "raw_text": {fmt.Sprint(p.format.RawText)},
+		}.Encode())
+		if err != nil || again.statement != p.statement || again.format != p.format {
+			t.Errorf("%q: got %+v, and then %+v and %v", raw, p, again, err)
+		}
+	})
 }

@@ -20,7 +20,8 @@ type Sender struct {
 	Key
 	WriteAge      time.Duration
 	RowsPerSecond float64
-	CeilingUsed   float64 `json:",omitzero"` // the share of its ceiling that it has used in the last minute; see Table.Paced
+	CeilingUsed   float64  `json:",omitzero"` // the share of its ceiling that it has used in the last minute; see Table.Paced
+	Telegraf      Telegraf `json:",omitzero"`
 	Rejected      int64
 	FailureAge    time.Duration
 	Reason        string // of the last failure
@@ -116,6 +117,10 @@ func (t *Table) lastWrites(account string) (visible []Sender) {
 
 // add includes another host's record of the same sender.
 func (s *Sender) add(other Sender) {
+	isNewer := other.WriteAge < s.WriteAge
+	if other.Telegraf.Version != "" && (isNewer || s.Telegraf.Version == "") {
+		s.Telegraf = other.Telegraf
+	}
 	s.WriteAge = min(s.WriteAge, other.WriteAge)
 	s.RowsPerSecond += other.RowsPerSecond
 	s.CeilingUsed += other.CeilingUsed
@@ -143,7 +148,7 @@ func (t *Table) localList(account string) (visible []Sender) {
 		if viewer.Super || e.key.Account == account {
 			visible = append(visible, Sender{
 				Key: e.key, WriteAge: ageOf(e.stored.last, now), RowsPerSecond: e.stored.perSecond(now),
-				Rejected: e.rejected, FailureAge: ageOf(e.failed, now), Reason: e.reason,
+				Rejected: e.rejected, FailureAge: ageOf(e.failed, now), Reason: e.reason, Telegraf: e.telegraf,
 				CeilingUsed: e.paced.perSecond(now) / float64(time.Second.Microseconds()),
 			})
 		}

@@ -90,6 +90,7 @@ type entry struct {
 	seen     time.Time
 	stored   meter
 	paced    meter // the microseconds that the stored rows would have taken at the sender's ceiling
+	telegraf Telegraf
 	rejected int64
 	failed   time.Time
 	reason   string
@@ -145,6 +146,23 @@ func (t *Table) Paced(k Key, rows, ceiling int64) {
 	defer t.mu.Unlock()
 	if e := t.mu.senders[k]; e != nil {
 		e.paced.add(time.Now(), rows*time.Second.Microseconds()/ceiling)
+	}
+}
+
+// Telegraf describes a Telegraf that has a file from tnode collector add. It is zero for other senders.
+type Telegraf struct {
+	Version string `json:",omitzero"` // that is running
+	MQTTFor string `json:",omitzero"` // the version for which its input for MQTT was made, "no", or empty for a file that does not say
+}
+
+// Identified records what a listed sender says about itself.
+func (t *Table) Identified(k Key, telegraf Telegraf) {
+	const maxBytes = 24
+	telegraf = Telegraf{printable.Truncate(telegraf.Version, maxBytes), printable.Truncate(telegraf.MQTTFor, maxBytes)}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e := t.mu.senders[k]; e != nil && e.telegraf != telegraf {
+		e.telegraf = Telegraf{strings.Clone(telegraf.Version), strings.Clone(telegraf.MQTTFor)}
 	}
 }
 

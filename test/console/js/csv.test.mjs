@@ -22,3 +22,7 @@ test('a language with a decimal comma gets that, and semicolons', () => {
   assert.equal(csvFile(result, 'de-DE').text, '\ufeff"t";"v"\r\n"1.5";-2433,6\r\n"a;b";1,5e-7\r\n');
   assert.equal(csvFile(result, 'en-US').text, '\ufeff"t","v"\r\n"1.5",-2433.6\r\n"a;b",1.5e-7\r\n');
 });
+
+test('a formula after the other delimiter gets an apostrophe too', () => {
+  assert.deepEqual(fileOf('VARCHAR', 'x;=1+1;', '1,-2'), { text: '\ufeff"c"\r\n"x;\'=1+1;"\r\n"1,-2"\r\n', guarded: 1 });
+});

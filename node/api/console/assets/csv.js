@@ -7,10 +7,13 @@ const byteOrderMark = '\ufeff';
 
 // A spreadsheet would run such a text, some even after spaces.
 // One that already looks guarded matches too, so that tnode import can reverse the guard.
-const formula = /^[' ]*[=+\-@\t\r]/;
+const formula = /^(?=[' ]*[=+\-@\t\r])/;
+
+// A spreadsheet that expects the other delimiter ignores the quotes, and starts a cell within the text.
+const innerFormula = /[,;\n](?=[' "]*[=+\-@\t\r])/g;
 
 /**
- * Returns the text of the file, and the number of texts that got a leading apostrophe. Numbers never get one.
+ * Returns the text of the file, and the number of texts that got an apostrophe. Numbers never get one.
  * The rule is that of tnode export.
  *
  * Where numbers have a decimal comma, Excel expects semicolons between the cells, and would put each line into one cell.
@@ -29,11 +32,9 @@ export function csvFile({ column_meta: columns, data }, locale) {
 
   /** @param {unknown} value */
   function textField(value) {
-    let text = typeof value === 'object' ? JSON.stringify(value) : String(value);
-    if (formula.test(text)) {
-      text = `'${text}`;
-      guarded++;
-    }
+    const plain = typeof value === 'object' ? JSON.stringify(value) : String(value);
+    const text = plain.replace(formula, "'").replace(innerFormula, (start) => (start === delimiter ? start : `${start}'`));
+    if (text !== plain) guarded++;
     return `"${text.replaceAll('"', '""')}"`;
   }
 
@@ -61,6 +62,6 @@ export function download(result, fileName) {
   URL.revokeObjectURL(link.href);
 
   if (guarded === 0) return '';
-  return `In ${fileName}, ${guarded === 1 ? '1 text has' : `${guarded} texts have`} an apostrophe in front, ` +
+  return `In ${fileName}, ${guarded === 1 ? '1 text has' : `${guarded} texts have`} an apostrophe, ` +
     'so that a spreadsheet runs no formula. tnode import removes it.';
 }

@@ -1,0 +1,246 @@
+package csvfile
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
+)
+
+// This file notices a file that has several devices although no flag names a tag. As one series, their rows would
+// give wrong sums and rates.
+//
+// The rule: a column identifies devices if the lines of each of its values have an order that the file as a whole lacks,
+// and if two values cover the same period. A state or the number of a batch has no such effect.
+
+const (
+	sampledFields = 64  // the first of each line
+	sampledRun    = 250 // lines, at the start and after each turn of the time
+	sampledTurns  = 8
+)
+
+// deviceEvidence holds a sample of the rows of a file without tags.
+type deviceEvidence struct {
+	rows      []sampledRow
+	previous  sampledRow // not in rows, unless wanted is positive
+	wanted    int        // the rest of the current run
+	direction int
+	turns     int
+
+	spans []span // for each file with rows
+}
+
+type sampledRow struct {
+	time   int64
+	fields []Field
+}
+
+func (r sampledRow) clone() sampledRow { return sampledRow{r.time, slices.Clone(r.fields)} }
+
+// A span is the range of the times of some rows.
+type span struct {
+	first, last int64
+	file        *fileHeader
+}
+
+// add adds a valid row of file. Its time must be certain.
+func (e *deviceEvidence) add(file *fileHeader, time int64, fields []Field) {
+	if len(e.spans) == 0 || e.spans[len(e.spans)-1].file != file {
+		e.spans = append(e.spans, span{time, time, file})
+	}
+	s := &e.spans[len(e.spans)-1]
+	s.first, s.last = min(s.first, time), max(s.last, time)
+
+	step := cmp.Compare(time, e.previous.time)
+	switch {
+	case len(e.rows) == 0:
+		e.wanted = sampledRun
+	case e.direction == 0:
+		e.direction = step
+	case e.wanted == 0 && step != e.direction && e.turns < sampledTurns:
+		e.rows = append(e.rows, e.previous.clone())
+		e.turns++
+		e.wanted = sampledRun
+	}
+
+	row := sampledRow{time, fields[:min(len(fields), sampledFields)]}
+	if e.wanted > 0 {
+		e.wanted--
+		e.rows = append(e.rows, row.clone())
+		row.fields = nil // it must not be sampled twice
+	}
+	e.previous = sampledRow{time, append(e.previous.fields[:0], row.fields...)}
+}
+
+// sampled returns the rows of the sample.
+func (e *deviceEvidence) sampled() []sampledRow {
+	return slices.DeleteFunc(slices.Clone(e.rows), func(r sampledRow) bool { return len(r.fields) == 0 })
+}
+
+var wholeNumber = regexp.MustCompile(`^\d+$`)
+
+// groupBy returns the rows of each value of a field, or nil if some value cannot be the name of a device.
+func groupBy(rows []sampledRow, field int) (groups [][]sampledRow, hasWords bool) {
+	indexes := map[string]int{}
+	for _, r := range rows {
+		if field >= len(r.fields) {
+			return nil, false
+		}
+		name := r.fields[field].trim().Text
+		if _, found := indexes[name]; !found {
+			isNumber := wholeNumber.MatchString(name)
+			if name == "" || !isNumber && (notationOf(name) != notNumber || wholeTime.MatchString(name)) {
+				return nil, false
+			}
+			indexes[name], groups = len(groups), append(groups, nil)
+			hasWords = hasWords || !isNumber
+		}
+		groups[indexes[name]] = append(groups[indexes[name]], r)
+	}
+	return groups, hasWords
+}
+
+// findDeviceColumn returns the first of candidates that identifies devices, or -1. numeric lists the fields with numbers.
+func (e *deviceEvidence) findDeviceColumn(candidates, numeric []int, cells *cellReader) int {
+	rows := e.sampled()
+	for _, field := range candidates {
+		groups, _ := groupBy(rows, field)
+		if !overlap(groups) || 2*len(groups) > len(rows) {
+			continue
+		}
+		if ordersTime(rows, groups) {
+			return field
+		}
+
+		// A few rows would be steady, or would rise, by chance.
+		const minRows = 4
+		if minRows*len(groups) > len(rows) {
+			continue
+		}
+		isUnsteady := func(group []sampledRow) bool { return len(group) >= minRows && steadyShare(group) < 0.8 }
+		if steadyShare(rows) < 0.6 && !slices.ContainsFunc(groups, isUnsteady) {
+			return field
+		}
+		for _, counter := range numeric {
+			if counter != field && counter < len(rows[0].fields) && ordersCounter(rows, groups, counter, cells) {
+				return field
+			}
+		}
+	}
+	return -1
+}
+
+// overlap reports whether two groups cover the same period.
+func overlap(groups [][]sampledRow) bool {
+	var spans []span
+	for _, group := range groups {
+		byTime := func(a, b sampledRow) int { return cmp.Compare(a.time, b.time) }
+		if len(group) > 1 {
+			spans = append(spans, span{first: slices.MinFunc(group, byTime).time, last: slices.MaxFunc(group, byTime).time})
+		}
+	}
+	_, _, found := findOverlap(spans)
+	return found
+}
+
+func findOverlap(spans []span) (a, b span, found bool) {
+	slices.SortFunc(spans, func(a, b span) int { return cmp.Compare(a.first, b.first) })
+	for i := 1; i < len(spans); i++ {
+		if spans[i].first < spans[i-1].last {
+			return spans[i-1], spans[i], true
+		}
+	}
+	return a, b, false
+}
+
+// countSteps returns how often value rises and falls from one row to the next within each group.
+func countSteps[T cmp.Ordered](value func(sampledRow) T, groups ...[]sampledRow) (up, down int) {
+	for _, group := range groups {
+		for i := 1; i < len(group); i++ {
+			a, b := value(group[i-1]), value(group[i])
+			up, down = up+count(b > a), down+count(b < a)
+		}
+	}
+	return up, down
+}
+
+// ordersTime reports whether the time has one direction in all groups, but not in rows.
+func ordersTime(rows []sampledRow, groups [][]sampledRow) bool {
+	timeOf := func(r sampledRow) int64 { return r.time }
+	return min(countSteps(timeOf, rows)) > 0 && min(countSteps(timeOf, groups...)) == 0
+}
+
+// ordersCounter reports whether a field moves in one direction in all groups, like the total of a meter, but not in rows.
+func ordersCounter(rows []sampledRow, groups [][]sampledRow, field int, cells *cellReader) bool {
+	column := col.Column{Type: col.TypeDouble}
+	value := func(r sampledRow) float64 {
+		v, err := cells.value(&notes{}, r.fields[field], &column)
+		if err != nil || v.IsNull() {
+			return math.NaN() // it neither rises nor falls
+		}
+		return v.Float
+	}
+	up, down := countSteps(value, groups...)
+	return min(up, down) == 0 && 4*max(up, down) >= len(rows) && min(countSteps(value, rows)) > 1
+}
+
+// steadyShare returns the share of the intervals between rows that are within a tenth of their median.
+func steadyShare(rows []sampledRow) float64 {
+	var steps []float64
+	for i := 1; i < len(rows); i++ {
+		steps = append(steps, math.Abs(float64(rows[i].time)-float64(rows[i-1].time)))
+	}
+	slices.Sort(steps)
+	median, steady := steps[len(steps)/2], 0
+	for _, step := range steps {
+		steady += count(math.Abs(step-median) <= median/10)
+	}
+	return float64(steady) / float64(len(steps))
+}
+
+// findSeparator returns the one of candidates with the fewest values that tells apart all sampled rows with equal times, or -1.
+func (e *deviceEvidence) findSeparator(candidates []int) int {
+	rows := e.sampled()
+	hasEqualTimes := func(group []sampledRow) bool {
+		times := map[int64]bool{}
+		for _, r := range group {
+			times[r.time] = true
+		}
+		return len(times) < len(group)
+	}
+	if len(candidates) < 2 || !hasEqualTimes(rows) {
+		return -1
+	}
+
+	best, fewest := -1, math.MaxInt
+	for _, field := range candidates {
+		groups, hasWords := groupBy(rows, field)
+		mayBeReadings := !hasWords && 2*len(groups) > len(rows)
+		if groups != nil && !mayBeReadings && len(groups) < fewest && !slices.ContainsFunc(groups, hasEqualTimes) {
+			best, fewest = field, len(groups)
+		}
+	}
+	return best
+}
+
+// checkFiles returns a question if two files with the same columns cover the same period.
+func (e *deviceEvidence) checkFiles() error {
+	byColumns := map[string][]span{}
+	for _, s := range e.spans {
+		columns := fmt.Sprint(slices.Sorted(slices.Values(s.file.places)))
+		byColumns[columns] = append(byColumns[columns], s)
+	}
+	for _, columns := range slices.Sorted(maps.Keys(byColumns)) {
+		if a, b, found := findOverlap(byColumns[columns]); found {
+			return fmt.Errorf("%s and %s cover the same period with different rows: %s; if they have one device, use --tags ''",
+				a.file.file.Name, b.file.file.Name, fileAdvice)
+		}
+	}
+	return nil
+}
+
+const fileAdvice = "if each file has its own device, import each with its tag, such as --set meter=hall"

@@ -1,0 +1,62 @@
+package csvfile
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// This file reads the time zone in the name of a time column, such as "Date Time, GMT-07:00".
+
+var (
+	// universal matches UTC or GMT as a word, an optional offset, and the rest of the name.
+	universal = regexp.MustCompile(`(?:(?i:(?:^|\PL)(?:utc|gmt))|\p{Ll}UTC)` +
+		`(?: ?([-+−]) ?(\d\d?)(?::?(\d\d))?)?($|\PL.*|\p{Lu}\p{Ll}.*)`)
+	bareOffset = regexp.MustCompile(`[(\[ ]([-+−])(\d\d):(\d\d)(.*)`)
+	zonePath   = regexp.MustCompile(`\p{Lu}\p{Ll}+(/\p{Lu}[\pL_-]+)+`)
+
+	// abbreviation matches CET, EDT or MESZ. In a name without small letters, START must not match, so it needs brackets.
+	abbreviation = regexp.MustCompile(`(?:[(\[]|\p{Ll}(?:.*\PL)?)([A-Z]{2,3}T|MES?Z)(?:$|\PL)`)
+)
+
+// A statedZone is what the name of a time column says about its zone. The zero value says nothing.
+type statedZone struct {
+	name string         // of the column
+	zone *time.Location // nil if the name leaves the zone open
+}
+
+// zoneIn returns what name says about a zone.
+func zoneIn(name string) statedZone {
+	if zone, err := ParseZone(zonePath.FindString(name)); err == nil && zonePath.MatchString(name) {
+		return statedZone{name, zone}
+	}
+
+	// An abbreviation may belong to several zones, and many files keep it while they change to summer time.
+	if match := abbreviation.FindStringSubmatch(name); match != nil && match[1] != "GMT" || strings.Contains(name, "BST") {
+		return statedZone{name: name}
+	}
+
+	match := universal.FindStringSubmatch(name)
+	if match == nil {
+		match = bareOffset.FindStringSubmatch(name)
+	}
+	if match == nil {
+		return statedZone{}
+	}
+	sign, hours, minutes, rest := plainSign(match[1]), match[2], cmp.Or(match[3], "00"), match[4]
+	if sign == "" {
+		return statedZone{name, time.UTC}
+	}
+
+	// Windows calls a zone with summer time "(UTC+01:00) Amsterdam, Berlin", so only an offset at the end is certain.
+	zone, err := ParseZone(fmt.Sprintf("%s%02s:%s", sign, hours, minutes))
+	if err != nil || strings.Trim(rest, ")] ") != "" {
+		return statedZone{name: name}
+	}
+	return statedZone{name, zone}
+}
+
+// isOpen reports whether the name mentions a zone without determining it.
+func (z statedZone) isOpen() bool { return z.name != "" && z.zone == nil }
