@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/cli/telegraf"
+
 	"github.com/tarbitrator/tarbitrator/cli/split"
 	"github.com/tarbitrator/tarbitrator/client"
 )
@@ -44,7 +46,7 @@ func TestFileFitsItsRelease(t *testing.T) {
 	marks := []string{"RuntimeMaxSec=10min", `a/\u0024b`, "a/$$b", "omit_retained", "Upgrade Telegraf", "1.41 or later"}
 	for _, c := range []struct {
 		program string
-		version Version
+		version telegraf.Version
 		want    []string
 	}{
 		{"telegraf", 0, nil}, {"prometheus", 0, nil},
@@ -64,19 +66,8 @@ func TestFileFitsItsRelease(t *testing.T) {
 	}
 }
 
-func TestNeedsRenewal(t *testing.T) {
-	for c, want := range map[[2]string]bool{
-		{"1.37.2", ""}: false, {"1.38.0", ""}: true, {"1.41.0", "no"}: false, {"1.42.1", "1.41"}: false,
-		{"1.41.0", "1.38"}: true, {"1.40.2", "1.38"}: false, {"1.37.2", "1.38"}: true, {"unknown", ""}: false,
-	} {
-		if got := NeedsRenewal(c[0], c[1]); got != want {
-			t.Errorf("%q: got %t", c, got)
-		}
-	}
-}
-
 func TestRenewalNeedsTheRelease(t *testing.T) {
-	for _, c := range []struct{ running, flag, want Version }{{0, 0, 0}, {0, 41, 41}, {37, 0, 37}, {40, 41, 0}, {41, 37, 37}} {
+	for _, c := range []struct{ running, flag, want telegraf.Version }{{0, 0, 0}, {0, 41, 41}, {37, 0, 37}, {40, 41, 0}, {41, 37, 37}} {
 		if got, err := (observation{oldest: c.running}).chooseVersion(c.flag); got != c.want || (err != nil) != (c.want == 0) {
 			t.Errorf("%+v: got %v and %v", c, got, err)
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"text/template"
 
+	"github.com/tarbitrator/tarbitrator/cli/telegraf"
+
 	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
@@ -33,7 +35,9 @@ type config struct {
 }
 
 // Version returns the release of Telegraf that the file is for.
-func (cfg config) Version() Version { return cmp.Or(cfg.MQTT.Telegraf, DefaultVersion) }
+func (cfg config) Version() telegraf.Version {
+	return cmp.Or(cfg.MQTT.Telegraf, telegraf.DefaultVersion)
+}
 
 // Outputs returns the outputs of a new file for Telegraf.
 func (cfg config) Outputs() outputs {

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/telegraf"
 )
 
 // This file sizes Telegraf's outputs. docs/internals/decisions/0090-telegraf-outputs.md has the alternatives.
@@ -63,9 +65,9 @@ type outputs struct {
 	URLs                        []string
 	CA                          string // PEM certificates that the file itself holds
 
-	Rate          int     // the metrics a second that it writes while a host is dead
-	MQTT          bool    // the file reads from a broker
-	Version       Version // of Telegraf, if the file reads from a broker
+	Rate          int              // the metrics a second that it writes while a host is dead
+	MQTT          bool             // the file reads from a broker
+	Version       telegraf.Version // of Telegraf, if the file reads from a broker
 	Timeout       time.Duration
 	FlushInterval string
 	MinBuffer     int
@@ -136,7 +138,7 @@ func (o outputs) WideBuffer() int { return max(minWideBuffer, o.MinBuffer) }
 // Headers returns the HTTP headers of an output with the given rate, as a TOML table. The hosts compare
 // that rate and the release of Telegraf with the actual ones, for tnode doctor.
 func (o outputs) Headers(rate int) string {
-	madeFor := noMQTT
+	madeFor := telegraf.NoMQTT
 	if o.MQTT {
 		madeFor = o.Version.String()
 	}

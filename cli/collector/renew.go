@@ -10,6 +10,8 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/cli/telegraf"
+
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
@@ -22,7 +24,7 @@ const maxFileBytes = 16 << 20
 //
 // rate must have passed CheckRate. With 0, Renew chooses it by outputs.rateFor. With a zero version, it takes the
 // one that the collector reports.
-func Renew(ctx context.Context, c *client.Client, path string, rate int, version Version, log io.Writer) error {
+func Renew(ctx context.Context, c *client.Client, path string, rate int, version telegraf.Version, log io.Writer) error {
 	before, err := readLimited(path)
 	if err != nil {
 		return err
@@ -99,13 +101,13 @@ func overwrite(path string, before []byte, after string) error {
 
 // observation is what the cluster knows about the senders of an account.
 type observation struct {
-	rate    float64 // the rows a second of the busiest
-	offline string  // a data host whose share of them is missing, if any
-	oldest  Version // among those that are writing
+	rate    float64          // the rows a second of the busiest
+	offline string           // a data host whose share of them is missing, if any
+	oldest  telegraf.Version // among those that are writing
 }
 
 // chooseVersion returns the release for a file that reads MQTT. flag is zero unless the user has named one.
-func (seen observation) chooseVersion(flag Version) (Version, error) {
+func (seen observation) chooseVersion(flag telegraf.Version) (telegraf.Version, error) {
 	switch {
 	case flag == 0 && seen.oldest == 0:
 		return 0, errors.New("the collector's release of Telegraf is unknown: " +
@@ -147,7 +149,7 @@ func observe(ctx context.Context, c *client.Client, o outputs) (seen observation
 			return seen, fmt.Errorf("list senders: %w", err)
 		}
 		seen.rate = max(seen.rate, rate)
-		if version, err := ParseVersion(sender["telegraf"]); err == nil && sender["state"] == "active" {
+		if version, err := telegraf.ParseVersion(sender["telegraf"]); err == nil && sender["state"] == "active" {
 			seen.oldest = min(cmp.Or(seen.oldest, version), version)
 		}
 	}
@@ -168,10 +170,10 @@ func (f telegrafFile) advise(log io.Writer, present float64) {
 	}
 	if f.outputs.MQTT {
 		fmt.Fprintln(log, f.outputs.brokerAdvice())
-		fmt.Fprintln(log, f.outputs.Version.advice())
+		fmt.Fprintln(log, f.outputs.Version.Advice())
 	}
 	if f.outputs.MQTT && !f.outputs.Version.Stalls() {
-		fmt.Fprintf(log, "This release needs no regular restart. On its machine, run: rm -f %s && systemctl daemon-reload\n", restartFile)
+		fmt.Fprintf(log, "This release needs no regular restart. On its machine, run: rm -f %s && systemctl daemon-reload\n", telegraf.RestartFile)
 	}
 	fmt.Fprintln(log, "A restart loses Telegraf's backlog, except the messages that a broker keeps. "+
 		"So wait until all hosts are ready and the collector's newest rows have arrived.")

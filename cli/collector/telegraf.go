@@ -283,7 +283,7 @@ func (f telegrafFile) render() (string, error) {
 		case s.name == "inputs.mqtt_consumer":
 			text.WriteString(f.renewSubscription(s.text))
 		case strings.HasPrefix(s.name, "processors.") && strings.Contains(s.text, split.MatchGroup):
-			text.WriteString(f.renewDollars(s.text))
+			text.WriteString(f.outputs.Version.RenewDollars(s.text))
 		default:
 			text.WriteString(s.text)
 		}
@@ -308,13 +308,5 @@ func (f telegrafFile) renewSubscription(text string) string {
 	}
 
 	// A smaller window would limit the size of a batch, and so the rate.
-	return header + f.outputs.Window() + "\n" + f.renewDollars(settings)
-}
-
-// renewDollars replaces the escapes that the release would ignore. Earlier releases understand both kinds.
-func (f telegrafFile) renewDollars(text string) string {
-	if f.outputs.Version.Stalls() {
-		return text
-	}
-	return strings.ReplaceAll(text, earlyDollar, lateDollar)
+	return header + f.outputs.Window() + "\n" + f.outputs.Version.RenewDollars(settings)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/cli/telegraf"
+
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/split"
@@ -25,9 +27,11 @@ func released(t testing.TB, program string) string {
 }
 
 // renewed returns text with new outputs, and checks that a repetition changes nothing.
-func renewed(t testing.TB, text string) (string, error) { return renewedFor(t, text, DefaultVersion) }
+func renewed(t testing.TB, text string) (string, error) {
+	return renewedFor(t, text, telegraf.DefaultVersion)
+}
 
-func renewedFor(t testing.TB, text string, version Version) (string, error) {
+func renewedFor(t testing.TB, text string, version telegraf.Version) (string, error) {
 	t.Helper()
 	var results [2]string
 	for i := range results {
@@ -197,7 +201,7 @@ func FuzzTelegrafFile(plain *testing.F) {
 // A file that is renewed for a later release equals a new one for that release. None has a key that its release refuses.
 func TestSubscriptionSurvivesRenewal(t *testing.T) {
 	pattern, _ := split.Parse("$k=$USER/{unit}/{field}")
-	file := func(version Version) string {
+	file := func(version telegraf.Version) string {
 		mqtt := Subscription{
 			Broker: "mqtt://${USER}:1883", Topic: "$share/${USER}/#", Measurement: "m", Telegraf: version, Split: pattern,
 			Tags: []string{"${USER}"}, Text: []string{"$a"}, NoTopicTag: true, TimeKey: "$time", TimeFormat: "${USER}",
@@ -209,7 +213,7 @@ func TestSubscriptionSurvivesRenewal(t *testing.T) {
 		return text
 	}
 
-	versions := []Version{37, 38, 41}
+	versions := []telegraf.Version{37, 38, 41}
 	for _, from := range versions {
 		for _, to := range versions {
 			got, err := renewedFor(t, file(from), to)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 	"github.com/tarbitrator/tarbitrator/cli/csvfile/workbook"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
@@ -26,8 +27,8 @@ func (in *input) addArchive(ctx context.Context, name string, s *snapshot, sheet
 	if err != nil {
 		return fmt.Errorf("read %s: the archive is truncated or damaged (%w): copy the file again", name, err)
 	}
-	isDocument := slices.ContainsFunc(archive.File, func(f *zip.File) bool { return f.Name == "[Content_Types].xml" || f.Name == "mimetype" })
-	if isDocument {
+	marksDocument := func(f *zip.File) bool { return f.Name == "[Content_Types].xml" || f.Name == "mimetype" }
+	if slices.ContainsFunc(archive.File, marksDocument) {
 		return in.addWorkbook(ctx, name, s, sheets)
 	}
 
@@ -85,8 +86,8 @@ func (in *input) spoolSnapshot(r io.Reader) (*snapshot, error) {
 
 // sheetOptions says how workbooks are read.
 type sheetOptions struct {
-	names  []string // the values of --sheet
-	format Format   // as the flags give it
+	names  []string       // the values of --sheet
+	format convert.Format // as the flags give it
 }
 
 // addWorkbook adds the chosen sheets of a workbook as CSV.

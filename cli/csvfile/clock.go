@@ -2,10 +2,12 @@ package csvfile
 
 import (
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
 )
 
 // When daylight saving time ends, an hour of local times occurs twice. This file tells the two hours
-// apart by the order of each table's lines; see clockOrder. If the order proves nothing, the lines of
+// apart by the order of each table's lines; see ClockOrder. If the order proves nothing, the lines of
 // that hour are rejected.
 
 const maxSequences = 1 << 19 // the repeated times of further ones are rejected
@@ -20,10 +22,10 @@ type sequenceKey struct {
 // noteOrder adds r, a valid row with a local time, to c.sequences. The survey calls it for the whole file,
 // so a resumed import gives each line the same time.
 func (c *csvCodec) noteOrder(r *row) {
-	if c.times.zone == time.UTC {
+	if c.times.Zone == time.UTC {
 		return
 	}
-	change, isNear := changeNear(r.time, c.times.zone, c.times.precision)
+	change, isNear := detect.ChangeNear(r.time, c.times.Zone, c.times.Precision)
 	if !isNear {
 		return
 	}
@@ -33,7 +35,7 @@ func (c *csvCodec) noteOrder(r *row) {
 		if len(c.sequences) == maxSequences {
 			return
 		}
-		c.sequences[key] = new(clockOrder)
+		c.sequences[key] = new(detect.ClockOrder)
 	}
 	c.sequences[key].Add(change, r.line.Order(), r.time, r.repeated)
 }
@@ -41,7 +43,7 @@ func (c *csvCodec) noteOrder(r *row) {
 // resolveRepeated moves r to the later instant of its repeated time if the order says so. It returns
 // false if the order does not decide.
 func (c *csvCodec) resolveRepeated(r *row) bool {
-	change, _ := changeNear(r.time, c.times.zone, c.times.precision)
+	change, _ := detect.ChangeNear(r.time, c.times.Zone, c.times.Precision)
 	order := c.sequences[sequenceKey{r.table, r.signal, change.At}]
 	if order == nil {
 		return false

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -119,7 +120,7 @@ func (m *importer) describeConflict(conflicts finding, column string, time int64
 	case m.summary.truncated.count > 0:
 		advice = fmt.Sprintf("the times are finer than the database's PRECISION '%s', so use a database with a finer one", m.db.precision)
 	case first.File != second.File:
-		advice = fileAdvice
+		advice = detect.FileAdvice
 	default:
 		advice = "check that tags identify each device (--create --tags) and that the time is complete (--time-column, --timezone), " +
 			"and delete any line of totals"

@@ -28,6 +28,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -38,14 +39,11 @@ type Job struct {
 	Client    *client.Client
 	Table     sql.TableName // must include the database; has no name for line protocol
 	Path      string        // of the file to export
-	Format    Format
+	Format    convert.Format
 	Overwrite bool      // replace an existing output file
 	Restart   bool      // discard the progress of an interrupted run
 	Log       io.Writer // receives progress messages
 }
-
-// tbname is the pseudo column that names the child table of a row.
-const tbname = "tbname"
 
 // schema describes a table as the columns of a file.
 type schema struct {
@@ -61,7 +59,7 @@ func newSchema(columns, tags []col.Column) schema {
 	if len(tags) == 0 {
 		return schema{columns: columns}
 	}
-	name := col.Column{Name: tbname, Type: col.TypeNChar}
+	name := col.Column{Name: convert.Tbname, Type: col.TypeNChar}
 	return schema{columns: slices.Concat([]col.Column{name}, columns, tags), key: 1, tags: len(tags), super: true}
 }
 
@@ -78,7 +76,7 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 		switch c, isTag := parseColumn(rows.Row()); {
 		case c.Type == col.TypeNull:
 			return s, fmt.Errorf("column %q has an unknown type: upgrade tnode", c.Name)
-		case c.Name == tbname:
+		case c.Name == convert.Tbname:
 			return s, fmt.Errorf("%s has a column or tag named tbname, which a file uses for table names: "+
 				"rename it with ALTER TABLE", j.Table)
 		case isTag:
@@ -136,3 +134,11 @@ func (j *Job) findTable(ctx context.Context) (created string, super bool, err er
 func quoteText(s string) string { return col.Value{Type: col.TypeVarchar, Text: s}.SQL() }
 
 func quoteName(name string) string { return (&sql.Ref{Name: name}).String() }
+
+// count returns 1 if condition holds, and otherwise 0.
+func count(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}

@@ -9,6 +9,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
+
 	_ "time/tzdata"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
@@ -19,9 +23,9 @@ import (
 )
 
 // literal converts a field for a database in milliseconds. It returns "" with an error.
-func literal(f Format, text string, c col.Column, zone *time.Location) (string, error) {
-	cells := cellReader{format: f, times: testTimes("", zone)}
-	v, err := cells.value(&notes{}, Field{Text: text}, &c)
+func literal(f convert.Format, text string, c col.Column, zone *time.Location) (string, error) {
+	cells := convert.CellReader{Format: f, Times: testTimes("", zone)}
+	v, err := cells.Value(&convert.Notes{}, scan.Field{Text: text}, &c)
 	if err != nil {
 		return "", err
 	}
@@ -37,7 +41,7 @@ func FuzzLiteral(tf *testing.F) {
 	f.Fuzz(func(t *testing.T, typeName, text string) {
 		decodeCheckpoint([]byte(text))
 		c, _ := parseColumn([]any{"c", typeName, "100", ""})
-		literal, err := literal(Format{RawText: true}, text, c, time.UTC)
+		literal, err := literal(convert.Format{RawText: true}, text, c, time.UTC)
 		if err != nil {
 			return
 		}
@@ -65,7 +69,7 @@ func TestLiteral(t *testing.T) {
 		},
 	} {
 		for text, want := range cases {
-			if got, err := literal(Format{DecimalComma: true}, text, col.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
+			if got, err := literal(convert.Format{DecimalComma: true}, text, col.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
 				t.Errorf("%s %q: got %q and %v, want %q", typ, text, got, err, want)
 			}
 		}
@@ -140,7 +144,7 @@ func TestCheckpointFormat(t *testing.T) {
 	golden.CheckFormat(t, "checkpoint.golden", checkfile.Encode(checkpointMagic, b))
 }
 
-func testTimes(format string, zone *time.Location) timeReader {
+func testTimes(format string, zone *time.Location) convert.TimeReader {
 	now := time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)
-	return timeReader{format: format, zone: zone, precision: col.Millisecond, defaultUnit: time.Millisecond, now: now}
+	return convert.TimeReader{Format: format, Zone: zone, Precision: col.Millisecond, DefaultUnit: time.Millisecond, Now: now}
 }

@@ -11,6 +11,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -29,9 +32,9 @@ type device struct {
 	target string // the part of an INSERT before the column list
 	list   string // the column list of its last row
 	clause string // target and list
-	notes  notes
+	notes  convert.Notes
 
-	contents []content // during the survey, by field
+	contents []detect.Content // during the survey, by field
 
 	key  string  // in csvCodec.devices
 	next *device // of the row that has followed its last row
@@ -45,17 +48,17 @@ var errTwin = errors.New("the device would get a second one")
 
 func (c *csvCodec) twinAdvice() string {
 	if c.ColumnsAs != "" {
-		return "use --columns-as tbname, and give each column the name of its table with " + c.header.renameFlags
+		return "use --columns-as tbname, and give each column the name of its table with " + c.header.RenameFlags
 	}
 	return "add the column tbname with the name of each line's table, or use --set tbname=NAME for a file of one device"
 }
 
 // deviceOf returns the device of a row.
-func (c *csvCodec) deviceOf(fields []Field) (*device, error) {
+func (c *csvCodec) deviceOf(fields []scan.Field) (*device, error) {
 	key := c.deviceKey[:0]
 	for i := range c.identifying {
 		f := &fields[c.identifying[i].field]
-		key = append(binary.AppendUvarint(key, uint64(2*len(f.Text)+count(f.quoted))), f.Text...)
+		key = append(binary.AppendUvarint(key, uint64(2*len(f.Text)+count(f.Quoted))), f.Text...)
 	}
 	c.deviceKey = key
 
@@ -76,11 +79,11 @@ func (c *csvCodec) deviceOf(fields []Field) (*device, error) {
 }
 
 // addDevice adds the device of a row to c.devices.
-func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
+func (c *csvCodec) addDevice(key string, fields []scan.Field) (*device, error) {
 	d, err := c.readDevice(fields, false)
 	// If tbname selects the table, the spaces of a tag make no second device, so --raw-text may keep them.
 	keepsTags := c.given.RawText && !c.derivesName
-	hasPadding := func(b source) bool { return fields[b.field].isPadded() && (!b.isTag || !keepsTags) }
+	hasPadding := func(b source) bool { return fields[b.field].IsPadded() && (!b.isTag || !keepsTags) }
 	if slices.ContainsFunc(c.identifying, hasPadding) {
 		// Spaces belong to the tags only if the table has such a series.
 		if err != nil || !c.children.has(d) {
@@ -95,7 +98,7 @@ func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 	}
 
 	if c.surveying {
-		d.contents = make([]content, len(c.header.texts))
+		d.contents = make([]detect.Content, len(c.header.Texts))
 		c.children.noteName(d)
 	}
 
@@ -109,20 +112,20 @@ func (c *csvCodec) addDevice(key string, fields []Field) (*device, error) {
 	return d, nil
 }
 
-func (c *csvCodec) readDevice(fields []Field, trims bool) (_ *device, err error) {
-	d := &device{notes: notes{trimmed: trims}}
+func (c *csvCodec) readDevice(fields []scan.Field, trims bool) (_ *device, err error) {
+	d := &device{notes: convert.Notes{Trimmed: trims}}
 	var labels []schemaless.Label
 	var names, literals []string
 	for _, b := range c.identifying {
 		f := fields[b.field]
 		if trims {
-			f = f.trim()
+			f = f.Trim()
 		}
-		v, err := c.cells.value(&d.notes, f, &b.Column)
+		v, err := c.cells.Value(&d.notes, f, &b.Column)
 		if err != nil {
 			return nil, fieldError{b.Name, err}
 		}
-		if b.Name == tbname {
+		if b.Name == convert.Tbname {
 			d.name = strings.Clone(v.Text)
 			continue
 		}
@@ -136,7 +139,7 @@ func (c *csvCodec) readDevice(fields []Field, trims bool) (_ *device, err error)
 	if c.derivesName {
 		// This is the table that line protocol would use for these tags.
 		if d.name, err = schemaless.TableName(c.Table.Name, labels); err != nil {
-			return nil, fmt.Errorf("%w: %s", err, encodingAdvice)
+			return nil, fmt.Errorf("%w: %s", err, scan.EncodingAdvice)
 		}
 	} else {
 		d.tags = xxhash.Sum64String(tags)
@@ -207,7 +210,7 @@ func (e *children) has(d *device) bool { return e.names[d.table] || e.named[d.ta
 
 // checkTwin returns an error if only a table that a user has named has the tags of d. Tags need not be
 // unique, so that table may or may not be the device.
-func (c *csvCodec) checkTwin(d *device, fields []Field) error {
+func (c *csvCodec) checkTwin(d *device, fields []scan.Field) error {
 	e := &c.children
 	if e.names[d.table] {
 		return nil
@@ -248,7 +251,7 @@ func (c *csvCodec) fetchChildren(ctx context.Context) error {
 
 func (c *csvCodec) fetchTags(ctx context.Context) error {
 	tags := c.schema.columns[len(c.schema.columns)-c.schema.tags:]
-	items := []string{tbname}
+	items := []string{convert.Tbname}
 	for _, tag := range tags {
 		items = append(items, quoteName(tag.Name))
 	}
@@ -282,9 +285,9 @@ func (c *csvCodec) tagText(cell any, tag col.Column) string {
 	if tag.Type.Storage() == col.StoreBytes {
 		return text
 	}
-	cells := cellReader{times: c.times}
-	cells.times.format = ""
-	if v, err := cells.value(&notes{}, Field{Text: text}, &tag); err == nil {
+	cells := convert.CellReader{Times: c.times}
+	cells.Times.Format = ""
+	if v, err := cells.Value(&convert.Notes{}, scan.Field{Text: text}, &tag); err == nil {
 		return plainText(v)
 	}
 	return text

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -79,7 +80,7 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 		e.hasStar, e.width = true, len(s.columns)
 		e.items = []string{"*"}
 		if s.super {
-			e.items = []string{tbname, "*"}
+			e.items = []string{convert.Tbname, "*"}
 		}
 	}
 
@@ -110,7 +111,8 @@ func exportItems(c col.Column) []string {
 	switch name := quoteName(c.Name); c.Type {
 	case col.TypeVarchar: // may be invalid UTF-8; the extra character shows a value that was stored after the column was widened
 		chars := c.Length + 1
-		return []string{fmt.Sprintf("CAST(SUBSTR(%s, 1, %d) AS VARBINARY(%d))", name, chars, min(utf8.UTFMax*chars, maxVarcharBytes))}
+		length := min(utf8.UTFMax*chars, convert.MaxVarcharBytes)
+		return []string{fmt.Sprintf("CAST(SUBSTR(%s, 1, %d) AS VARBINARY(%d))", name, chars, length)}
 	case col.TypeTimestamp: // may be outside the years of RFC 3339
 		return []string{name, fmt.Sprintf("CAST(%s AS BIGINT)", name)}
 	case col.TypeJSON: // decoding loses the order of keys, and confuses null with NULL

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"regexp"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 )
 
 // This file counts the faults of rejected lines, so that an error can name the commonest.
@@ -40,7 +42,7 @@ func faultKind(fault error) string {
 	if field, ok := errors.AsType[fieldError](fault); ok {
 		name = field.name
 	}
-	if _, ok := errors.AsType[formatError](fault); ok || fault == nil { // the text of a formatError is slow
+	if _, ok := errors.AsType[convert.FormatError](fault); ok || fault == nil { // the text of a FormatError is slow
 		return name
 	}
 	return particulars.ReplaceAllString(fault.Error(), "")

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
@@ -14,8 +17,8 @@ import (
 // fieldList describes the fields of a row. Those of the files come first. They are followed by the added fields, and then
 // by the columns of --split, which have a text and a name, but take their values from other fields.
 type fieldList struct {
-	header
-	added       []Field
+	detect.Header
+	added       []scan.Field
 	addedTags   []int // the added fields that are tags of a new table
 	signals     []int // with --columns-as, the fields that each give a row; they are not kept
 	signalName  int   // with --columns-as, the added field for the name of a signal; the next has its value
@@ -24,21 +27,21 @@ type fieldList struct {
 
 // name appends a kept field, and returns its index.
 func (h *fieldList) name(text string) int {
-	field := len(h.texts)
-	h.kept, h.texts, h.names = append(h.kept, field), append(h.texts, text), append(h.names, spelledName(text, field))
+	field := len(h.Texts)
+	h.Kept, h.Texts, h.Names = append(h.Kept, field), append(h.Texts, text), append(h.Names, detect.SpelledName(text, field))
 	return field
 }
 
 // add appends an added field, and returns its index.
-func (h *fieldList) add(text string, value Field) int {
+func (h *fieldList) add(text string, value scan.Field) int {
 	h.added = append(h.added, value)
 	h.firstTarget++
 	return h.name(text)
 }
 
 // addTag is add for a tag that a flag supplies.
-func (h *fieldList) addTag(flag, name string, value Field) error {
-	if slices.ContainsFunc(h.kept, func(i int) bool { return strings.EqualFold(h.texts[i], name) }) {
+func (h *fieldList) addTag(flag, name string, value scan.Field) error {
+	if slices.ContainsFunc(h.Kept, func(i int) bool { return strings.EqualFold(h.Texts[i], name) }) {
 		return fmt.Errorf("%s: the file has a column %q already: omit it with --skip-columns", flag, name)
 	}
 	h.addedTags = append(h.addedTags, h.add(name, value))
@@ -46,11 +49,11 @@ func (h *fieldList) addTag(flag, name string, value Field) error {
 }
 
 // newFieldList applies --set and --columns-as to the header of the files. s is the schema of the table.
-func newFieldList(files header, o Options, s schema) (h fieldList, err error) {
-	h = fieldList{header: files, firstTarget: len(files.texts)}
+func newFieldList(files detect.Header, o Options, s schema) (h fieldList, err error) {
+	h = fieldList{Header: files, firstTarget: len(files.Texts)}
 	for _, assignment := range o.Set {
 		name, value, _ := strings.Cut(assignment, "=")
-		if err := h.addTag("--set", name, Field{Text: value, quoted: true}); err != nil {
+		if err := h.addTag("--set", name, scan.Field{Text: value, Quoted: true}); err != nil {
 			return h, err
 		}
 	}
@@ -65,24 +68,24 @@ func newFieldList(files header, o Options, s schema) (h fieldList, err error) {
 	if columns := s.columns[s.key+1 : len(s.columns)-s.tags]; len(columns) == 1 && o.Split == nil {
 		value = columns[0].Name
 	}
-	h.signalName = h.add(o.ColumnsAs, Field{})
+	h.signalName = h.add(o.ColumnsAs, scan.Field{})
 	h.addedTags = append(h.addedTags, h.signalName)
-	h.add(value, Field{})
+	h.add(value, scan.Field{})
 	return h, nil
 }
 
 // takeValues removes the fields with values from h.kept, and returns them. The others identify a device, and so apply
 // to all values of their line. tags is the value of --tags.
 func (h *fieldList) takeValues(tags []string, s schema) (values []int, _ error) {
-	tagFields, err := h.find("--tags", tags)
+	tagFields, err := h.Find("--tags", tags)
 	if err != nil {
 		return nil, err
 	}
 	tagFields = append(tagFields, h.addedTags...)
 	tableTags := s.columns[len(s.columns)-s.tags:]
-	h.kept = slices.DeleteFunc(h.kept, func(i int) bool {
-		isTag := slices.Contains(tagFields, i) || findColumn(tableTags, h.texts[i]) >= 0 || findColumn(tableTags, h.names[i]) >= 0
-		if isTag || h.names[i] == tbname {
+	h.Kept = slices.DeleteFunc(h.Kept, func(i int) bool {
+		isTag := detect.FindColumn(tableTags, h.Texts[i]) >= 0 || detect.FindColumn(tableTags, h.Names[i]) >= 0
+		if isTag || slices.Contains(tagFields, i) || h.Names[i] == convert.Tbname {
 			return false
 		}
 		values = append(values, i)

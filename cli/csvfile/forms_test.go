@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 )
 
 // meterRow is a row of the table that TestFormsOfOneTable saves.
@@ -112,7 +114,7 @@ func (f form) save(random *rand.Rand, rows []meterRow) (files []string) {
 		return strings.Join(line, f.delimiter)
 	}
 
-	mark := pick(random, "", ByteOrderMark)
+	mark := pick(random, "", scan.ByteOrderMark)
 	for part := range slices.Chunk(rows, f.partRows) {
 		order = random.Perm(4)
 		name := "Time"

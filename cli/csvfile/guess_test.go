@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 	"github.com/tarbitrator/tarbitrator/cli/split"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -120,7 +121,7 @@ func TestSeveralDevicesNeedTags(t *testing.T) {
 }
 
 func TestHeaderAndTimes(t *testing.T) {
-	berlin, _ := ParseZone("Europe/Berlin")
+	berlin, _ := convert.ParseZone("Europe/Berlin")
 	const units = ",Inlet flow,Inlet level\nTime,m3/h,m\n@08:00,1.5,2"
 	checkGuesses(t, []guessCase{
 		{files(units), Options{}, "line 1 or line 2 may name the columns: use --skip-lines 0 or --skip-lines 1"},

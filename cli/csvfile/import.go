@@ -15,6 +15,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 )
 
@@ -26,9 +29,9 @@ const previewRows = 5
 // codec converts and sends the records of one Syntax.
 type codec interface {
 	// open returns a reader after the header of a file. A pass begins with file 0.
-	open(ctx context.Context, file int) (*reader, error)
+	open(ctx context.Context, file int) (*scan.Reader, error)
 	// convert appends the rows of a record, valid or not. An error stops the import.
-	convert(record, []row) ([]row, error)
+	convert(scan.Record, []row) ([]row, error)
 	// send stores rows, whose clauses and values are in request. If the host blames a row without naming
 	// it, send returns a fault, and the other rows may or may not be stored.
 	send(ctx context.Context, rows []*row, request []byte) (fault, err error)
@@ -42,21 +45,21 @@ type codec interface {
 type importer struct {
 	Job
 	Options
-	given   Format // by the flags; Job.Format is what the file has
+	given   convert.Format // by the flags; Job.Format is what the file has
 	in      *input
 	summary summary
 	out     *output // the rejected lines; nil in a dry run
 
 	// prepare sets these fields.
 	db        database
-	times     timeReader
-	cells     cellReader
+	times     convert.TimeReader
+	cells     convert.CellReader
 	codec     codec
-	decisions []string   // about the files, besides Job.Format
-	zone      statedZone // by the header
-	isWide    bool       // no row sends its NULLs; see sql.NarrowColumns
-	merges    bool       // likewise, because one line has a value where another line of its row has none
-	conflict  error      // two lines give one cell different values
+	decisions []string          // about the files, besides Job.Format
+	zone      detect.StatedZone // by the header
+	isWide    bool              // no row sends its NULLs; see sql.NarrowColumns
+	merges    bool              // likewise, because one line has a value where another line of its row has none
+	conflict  error             // two lines give one cell different values
 
 	comparison *comparison // the codec adds the cells of each row to it, unless it is nil
 
@@ -68,7 +71,7 @@ type importer struct {
 
 // row is a converted line, or with --columns-as one value of a line.
 type row struct {
-	line  Line
+	line  scan.Line
 	text  string // of the line
 	fault error  // the reason to reject it
 
@@ -82,7 +85,7 @@ type row struct {
 	content uint64 // a hash that is equal for copies of a line
 	group   int32  // in its batch
 
-	notes
+	convert.Notes
 	hasTime       bool
 	repeated      bool // the zone repeats its time; see clock.go
 	disprovesZone bool // it has a value at a time that the zone skips
@@ -91,9 +94,9 @@ type row struct {
 }
 
 // setTime sets the timestamp of r.
-func (r *row) setTime(ts timestamp) {
-	r.time, r.hasTime = ts.ticks, true
-	r.noteTime(ts)
+func (r *row) setTime(ts convert.Timestamp) {
+	r.time, r.hasTime = ts.Ticks, true
+	r.NoteTime(ts)
 }
 
 func contentOf(line string) uint64 { return xxhash.Sum64String(strings.TrimSpace(line)) }
@@ -165,7 +168,7 @@ func (m *importer) describeReading() string {
 
 // target names the table, or the database of line protocol.
 func (m *importer) target() string {
-	if m.Syntax == LineProtocol {
+	if m.Syntax == scan.LineProtocol {
 		return quoteName(m.Table.Database)
 	}
 	return m.Table.String()
@@ -177,7 +180,7 @@ func (m *importer) checkKeep(r *row) error {
 		return nil
 	}
 	return fmt.Errorf("%s is older than KEEP, which starts at %s: raise it with ALTER DATABASE",
-		m.formatTime(r.time), m.db.oldest.In(m.times.zone).Format(time.DateTime))
+		m.formatTime(r.time), m.db.oldest.In(m.times.Zone).Format(time.DateTime))
 }
 
 func (m *importer) wantsPreview() bool { return m.preview != nil && len(m.preview) < previewRows }
@@ -242,11 +245,11 @@ func (m *importer) recount(ctx context.Context) error {
 // that its first cells give. That is 0 for the header, and math.MaxInt64 after the last record.
 func parseRejectedLine(in *bufio.Reader, hasFiles bool) (int64, error) {
 	start, _ := in.Peek(2 * len("9223372036854775807,")) // ReadByte reports an error
-	number := leadingDigits(string(start), len(start))
+	number := convert.LeadingDigits(string(start), len(start))
 	line, _ := strconv.ParseInt(number, 10, 64)
 	if hasFiles && line > 0 && len(number) < len(start) {
-		file, _ := strconv.ParseInt(leadingDigits(string(start[len(number)+1:]), len(start)), 10, 64)
-		line += (file - 1) * LinesPerFile
+		file, _ := strconv.ParseInt(convert.LeadingDigits(string(start[len(number)+1:]), len(start)), 10, 64)
+		line += (file - 1) * scan.LinesPerFile
 	}
 
 	for quoted := false; ; {

@@ -19,6 +19,9 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -31,11 +34,11 @@ func newTestImporter(t *testing.T, content []byte, o Options) (*importer, error)
 	path := writeFile(t, "f", string(content))
 	m := &importer{Job: Job{Table: sql.TableName{Database: "d", Name: "t"}, Log: io.Discard}, Options: o}
 	m.db = database{precision: col.Millisecond, zone: time.UTC, now: time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)}
-	m.setZone(statedZone{})
+	m.setZone(detect.StatedZone{})
 	m.Paths, m.Rejects = append([]string{path}, o.Paths...), path+".rejected"
 	t.Cleanup(func() { m.summary.keys.close() })
 	var err error
-	if m.in, err = openInput(t.Context(), m.Options, Format{}); err == nil {
+	if m.in, err = openInput(t.Context(), m.Options, convert.Format{}); err == nil {
 		t.Cleanup(m.in.close)
 	}
 	return m, err
@@ -248,7 +251,7 @@ func FuzzInfer(tf *testing.F) {
 	f.Add("TS,ts", "true,2026-03-01", `"",07`)
 	f.Fuzz(func(t *testing.T, names, first, second string) {
 		file := fmt.Sprintf("ts,%s\n2026-03-01,%s\n2026-03-02,%s", names, first, second)
-		out, _ := dryCreate(t, []byte(file), Options{Syntax: Taos})
+		out, _ := dryCreate(t, []byte(file), Options{Syntax: scan.Taos})
 		_, fault, _ := strings.Cut(out, "would be rejected")
 		if strings.Contains(fault, " is not a valid ") {
 			t.Error(out)
@@ -293,17 +296,17 @@ func FuzzLines(tf *testing.F) {
 	f.Add("m,a=b s=\"x\ny\",v=1i 1796112000000\n# \"\nm s=\"open 1\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		c := lineCodec{importer: &importer{times: testTimes("ms", time.UTC), sending: true}, contexts: map[string]string{}}
-		r := newReader(strings.NewReader(text), ',', LineProtocol)
-		for rec, err := r.next(); err == nil; rec, err = r.next() {
+		r := scan.NewReader(strings.NewReader(text), ',', scan.LineProtocol)
+		for rec, err := r.Next(); err == nil; rec, err = r.Next() {
 			if rows, _ := c.convert(rec, nil); len(rows) == 1 && rows[0].fault == nil {
 				values := string(rows[0].values)
-				if _, n, err := splitLine(nil, values+"m v=\"\" 1\n"); err != nil || n != len(values) {
+				if _, n, err := scan.SplitLine(nil, values+"m v=\"\" 1\n"); err != nil || n != len(values) {
 					t.Errorf("%q ends after %d bytes: %v", values, n, err)
 				}
 			}
 		}
-		if r.offset != int64(len(text)) {
-			t.Errorf("consumed %d of %d bytes", r.offset, len(text))
+		if r.Offset != int64(len(text)) {
+			t.Errorf("consumed %d of %d bytes", r.Offset, len(text))
 		}
 	})
 }
@@ -340,7 +343,7 @@ func FuzzDuplicates(tf *testing.F) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		distinct := map[string]bool{}
 		for i := range int64(lines) {
-			r := &row{line: Line{Number: i + 1}, table: random.Uint64N(4) * (math.MaxUint64 / 5), time: random.Int64N(60) - 30}
+			r := &row{line: scan.Line{Number: i + 1}, table: random.Uint64N(4) * (math.MaxUint64 / 5), time: random.Int64N(60) - 30}
 			distinct[fmt.Sprint(r.table, " ", r.time)] = true
 			s.add(r)
 		}
@@ -363,7 +366,7 @@ func TestEncodings(t *testing.T) {
 		{utf16(unicode.BigEndian, unicode.UseBOM), "latin1", "Köln𝄞"},
 		{utf16(unicode.LittleEndian, unicode.IgnoreBOM), "utf-16le", "Köln𝄞"},
 		{utf16(unicode.LittleEndian, unicode.IgnoreBOM), "", "--encoding"},
-		{ByteOrderMark + start + "Köln", "latin1", "Köln"},
+		{scan.ByteOrderMark + start + "Köln", "latin1", "Köln"},
 		{start + "K\xf6ln\x80", "Windows-1252", "Köln€"},
 		{start + "K\x94ln", "cp850", "Köln"},
 		{start + "\x93\x8c\x8b\x9e", "shift_jis", "東京"},
@@ -409,7 +412,7 @@ func convertLocal(t *testing.T, zone *time.Location, lines []string) []row {
 }
 
 func TestOrderOfRepeatedHour(t *testing.T) {
-	berlin, _ := ParseZone("Europe/Berlin")
+	berlin, _ := convert.ParseZone("Europe/Berlin")
 	for local, want := range map[string]string{ // in UTC; ? is rejected
 		"02:00 02:30 02:00 02:30":             "00:00 00:30 01:00 01:30",
 		"02:40 02:10 03:00":                   "00:40 01:10 02:00",
@@ -443,7 +446,7 @@ func TestOrderOfRepeatedHour(t *testing.T) {
 // Two devices log through four clock changes. Their lines alternate, and those of one descend.
 func TestClockChangesOfOtherZones(t *testing.T) {
 	for _, name := range []string{"America/New_York", "America/Santiago", "Europe/Dublin", "Australia/Lord_Howe", "Antarctica/Troll"} {
-		zone, err := ParseZone(name)
+		zone, err := convert.ParseZone(name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -466,7 +469,7 @@ func TestClockChangesOfOtherZones(t *testing.T) {
 }
 
 func TestClockAdviceNamesTheOffsetsOfTheZone(t *testing.T) {
-	chicago, _ := ParseZone("America/Chicago")
+	chicago, _ := convert.ParseZone("America/Chicago")
 	rows := convertLocal(t, chicago, []string{"2026-03-08 02:30,a,", "2026-11-01 01:30,a,1"})
 	for i, want := range []string{"such as --timezone -06:00", "--timezone -05:00 for the first time, or --timezone -06:00 for"} {
 		if !strings.Contains(fmt.Sprint(rows[i].fault), want) {
@@ -514,8 +517,8 @@ func TestBind(t *testing.T) {
 		for _, name := range strings.FieldsFunc(c.table, func(r rune) bool { return r == ',' }) {
 			columns = append(columns, col.Column{Name: name})
 		}
-		h, _ := newHeader(layout{header: parseHeaderFlag(c.header, ',')}, Flags{}, &cellReader{})
-		bindings, err := (&fieldList{header: h, firstTarget: h.width}).bind(newSchema(columns, nil))
+		h, _ := detect.NewHeader(detect.Layout{Header: detect.ParseHeaderFlag(c.header, ',')}, detect.Flags{}, &convert.CellReader{})
+		bindings, err := (&fieldList{Header: h, firstTarget: h.Width}).bind(newSchema(columns, nil))
 		var got []string
 		for _, b := range bindings {
 			got = append(got, b.Name+strings.Repeat("*", count(b.isNew)))
@@ -531,7 +534,7 @@ func TestBind(t *testing.T) {
 
 // London agrees with UTC only in winter. Each time of a line counts, not only that of its row.
 func TestClusterZoneMakesTimesAmbiguous(t *testing.T) {
-	london, _ := ParseZone("Europe/London")
+	london, _ := convert.ParseZone("Europe/London")
 	for line, isRefused := range map[string]bool{
 		"2026-01-01 08:00,2026-01-02 08:00":  false,
 		"2026-07-01 08:00,2026-01-02 08:00":  true,
@@ -552,7 +555,7 @@ func TestClusterZoneMakesTimesAmbiguous(t *testing.T) {
 func TestLineProtocolWithoutMarkNeedsEncoding(t *testing.T) {
 	for _, first := range []string{"", "\n", "# comment\n"} {
 		file, _ := unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewEncoder().String(first + "m v=1 1772352000000\n")
-		m, err := newTestImporter(t, []byte(file), Options{Syntax: LineProtocol})
+		m, err := newTestImporter(t, []byte(file), Options{Syntax: scan.LineProtocol})
 		if err == nil {
 			m.codec = &lineCodec{importer: m}
 			err = m.survey(t.Context(), allLines, nil)
@@ -565,7 +568,7 @@ func TestLineProtocolWithoutMarkNeedsEncoding(t *testing.T) {
 
 // A value in the skipped hour shows that the zone is wrong for all lines of the summer.
 func TestSkippedHourRefusesTheFile(t *testing.T) {
-	berlin, _ := ParseZone("Europe/Berlin")
+	berlin, _ := convert.ParseZone("Europe/Berlin")
 	const refusal = "line 3: ts: the time zone skips this time: if the source ignores daylight saving time"
 	for _, c := range []struct {
 		skipped string

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -20,14 +21,14 @@ const createdKey = "ts" // the name of the timestamp
 func (b *binding) preset(t col.Type) {
 	b.Type, b.Length = t, t.Width()
 	if t == col.TypeVarchar {
-		b.Length = maxVarcharBytes
+		b.Length = convert.MaxVarcharBytes
 	}
 }
 
 // presetTypes applies --text and --split to the new columns.
 func (c *csvCodec) presetTypes() error {
 	for _, name := range c.Text {
-		fields, err := c.header.find("--text", []string{name})
+		fields, err := c.header.Find("--text", []string{name})
 		if err != nil && c.splitter == nil { // a file need not have every signal
 			return err
 		}
@@ -46,17 +47,19 @@ func (c *csvCodec) presetTypes() error {
 // inferTypes sets the types of the new columns in c.bindings, and removes those without values. It does
 // not alter the table. If doubt is not nil, the types should not be used without the user's decision.
 func (c *csvCodec) inferTypes() (doubt, err error) {
-	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool { return b.isNew && !b.isTag && c.evidence.profiles[b.field].isEmpty() })
+	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool {
+		return b.isNew && !b.isTag && c.evidence.Profiles[b.field].IsEmpty()
+	})
 	for i, b := range c.bindings {
-		switch p := &c.evidence.profiles[b.field]; {
+		switch p := &c.evidence.Profiles[b.field]; {
 		case !b.isNew:
-		case !c.Create || b.Name == tbname:
+		case !c.Create || b.Name == convert.Tbname:
 			return nil, fmt.Errorf("match the header of %s with %s: %w", c.in.name, c.Table, c.header.noColumn(c.schema, b.field))
 		case b.Type == col.TypeVarchar:
-			c.bindings[i].Column = p.textColumn(b.Name)
+			c.bindings[i].Column = p.TextColumn(b.Name)
 		case b.Type == col.TypeNull:
-			c.bindings[i].Column = p.column(b.Name)
-			if err := p.doubt(&c.cells); err != nil && doubt == nil {
+			c.bindings[i].Column = p.Column(b.Name)
+			if err := p.Doubt(&c.cells); err != nil && doubt == nil {
 				doubt = fmt.Errorf("cannot infer the type of column %s: %w; to store the column as text, use --text %[1]s", b.Name, err)
 			}
 		}
@@ -75,7 +78,7 @@ func emptySchema() schema {
 
 // markNewTags turns the bindings that --tags, --set and --columns-as name into tags of a new table.
 func (c *csvCodec) markNewTags() error {
-	fields, err := c.header.find("--tags", c.Tags)
+	fields, err := c.header.Find("--tags", c.Tags)
 	if err != nil {
 		return err
 	}
@@ -118,9 +121,9 @@ func (c *csvCodec) inferredSchema() (schema, error) {
 
 // checkTags returns an error if --tags names a field that is not a tag of the existing table.
 func (c *csvCodec) checkTags() error {
-	fields, err := c.header.find("--tags", c.Tags)
+	fields, err := c.header.Find("--tags", c.Tags)
 	for _, b := range c.bindings {
-		isPlaceholder := c.Split != nil && slices.Contains(c.Split.Tags, c.header.texts[b.field]) && b.field >= c.header.width
+		isPlaceholder := c.Split != nil && slices.Contains(c.Split.Tags, c.header.Texts[b.field]) && b.field >= c.header.Width
 		if (slices.Contains(fields, b.field) || isPlaceholder) && !b.isTag {
 			return fmt.Errorf("%s exists, and %s is not one of its tags: drop the table, or choose another name", c.Table, b.Name)
 		}

@@ -20,6 +20,8 @@ import (
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
@@ -57,7 +59,7 @@ type input struct {
 
 // inputFile is one text of an input.
 type inputFile struct {
-	File
+	scan.File
 	raw      func() (io.Reader, error) // from its start
 	hasGrown func() bool               // nil unless another program may append to it
 	encoding encoding.Encoding
@@ -77,7 +79,7 @@ func findEncoding(name string) (encoding.Encoding, error) {
 	}
 	switch {
 	case err != nil || found == nil || found == encoding.Replacement:
-		return nil, fmt.Errorf("the encoding %q is not supported: %s", name, encodingAdvice)
+		return nil, fmt.Errorf("the encoding %q is not supported: %s", name, scan.EncodingAdvice)
 	case found == unicode.UTF8:
 		return nil, nil
 	}
@@ -86,7 +88,7 @@ func findEncoding(name string) (encoding.Encoding, error) {
 
 // openInput opens the files at o.Paths, and reads each once. A damaged or truncated archive therefore fails before any
 // line is stored. format applies to workbooks.
-func openInput(ctx context.Context, o Options, format Format) (_ *input, err error) {
+func openInput(ctx context.Context, o Options, format convert.Format) (_ *input, err error) {
 	in := &input{rejects: o.Rejects, crc: crc32.NewIEEE()}
 	defer func() {
 		if err != nil {
@@ -170,11 +172,11 @@ func (in *input) add(ctx context.Context, f *inputFile) error {
 }
 
 // line returns the Line that has the given Order.
-func (in *input) line(order int64) Line {
+func (in *input) line(order int64) scan.Line {
 	if len(in.files) == 1 {
-		return Line{Number: order}
+		return scan.Line{Number: order}
 	}
-	return Line{Number: order % LinesPerFile, File: &in.files[order/LinesPerFile].File}
+	return scan.Line{Number: order % scan.LinesPerFile, File: &in.files[order/scan.LinesPerFile].File}
 }
 
 func openRegular(path, rejects string) (*os.File, error) {
@@ -276,7 +278,7 @@ func (f *inputFile) open(ctx context.Context) (io.Reader, error) {
 	}
 	buffered := bufio.NewReaderSize(cancellable{ctx, content}, 64<<10)
 	// A checkpoint counts the byte order mark of UTF-8, which the reader skips.
-	if start, err := buffered.Peek(len(ByteOrderMark)); err != nil && !errors.Is(err, io.EOF) || string(start) == ByteOrderMark {
+	if start, err := buffered.Peek(len(scan.ByteOrderMark)); err != nil && !errors.Is(err, io.EOF) || string(start) == scan.ByteOrderMark {
 		return buffered, err
 	}
 	return textfile.NewReader(buffered, f.encoding), nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
 )
 
@@ -24,7 +25,7 @@ type lineCodec struct {
 	contexts map[string]string // the CONTEXT comments of the current pass
 }
 
-func (c *lineCodec) open(ctx context.Context, file int) (*reader, error) {
+func (c *lineCodec) open(ctx context.Context, file int) (*scan.Reader, error) {
 	if file == 0 {
 		c.contexts = map[string]string{}
 	}
@@ -33,32 +34,32 @@ func (c *lineCodec) open(ctx context.Context, file int) (*reader, error) {
 
 // checkContext returns an error if the file is an export of several databases or retention policies.
 // Their points could overwrite each other.
-func (c *lineCodec) checkContext(rec record) error {
-	name, value, _ := strings.Cut(rec.text, ":")
+func (c *lineCodec) checkContext(rec scan.Record) error {
+	name, value, _ := strings.Cut(rec.Text, ":")
 	if name != "# CONTEXT-DATABASE" && name != "# CONTEXT-RETENTION-POLICY" {
 		return nil
 	}
 	value = strings.TrimSpace(value)
 	if first, ok := c.contexts[name]; ok && value != first {
 		return fmt.Errorf("line %v changes from %.80q to %.80q: export each database and retention policy to its own file",
-			rec.line, first, value)
+			rec.Line, first, value)
 	}
 	c.contexts[name] = value
 	return nil
 }
 
-func (c *lineCodec) convert(rec record, rows []row) ([]row, error) {
-	if rec.fault == nil && isRemark(rec.text) {
+func (c *lineCodec) convert(rec scan.Record, rows []row) ([]row, error) {
+	if rec.Fault == nil && scan.IsRemark(rec.Text) {
 		return rows, c.checkContext(rec)
 	}
 	// UTF-16 without a byte order mark is valid UTF-8, in which every other byte is zero.
-	isUTF16 := len(rec.text) > 3 && (rec.text[0] == 0) != (rec.text[1] == 0) && (rec.text[2] == 0) != (rec.text[3] == 0)
-	if c.Encoding == "" && (isUTF16 || !utf8.ValidString(rec.text)) {
-		return rows, fmt.Errorf("line %v is not in UTF-8: %s", rec.line, encodingAdvice)
+	isUTF16 := len(rec.Text) > 3 && (rec.Text[0] == 0) != (rec.Text[1] == 0) && (rec.Text[2] == 0) != (rec.Text[3] == 0)
+	if c.Encoding == "" && (isUTF16 || !utf8.ValidString(rec.Text)) {
+		return rows, fmt.Errorf("line %v is not in UTF-8: %s", rec.Line, scan.EncodingAdvice)
 	}
 
-	r := row{line: rec.line, text: rec.text, fault: rec.fault, content: contentOf(rec.text)}
-	r.garbled = c.Encoding != "" && strings.ContainsRune(rec.text, utf8.RuneError)
+	r := row{line: rec.Line, text: rec.Text, fault: rec.Fault, content: contentOf(rec.Text)}
+	r.Garbled = c.Encoding != "" && strings.ContainsRune(rec.Text, utf8.RuneError)
 	var p influx.Point
 	line := strings.TrimRight(r.text, "\r\n")
 	if r.fault == nil {
@@ -81,7 +82,7 @@ func (c *lineCodec) readPoint(r *row, line string, p influx.Point) error {
 	if !p.HasTime { // it would get the time of the import, and another one at each retry
 		return errNoTime
 	}
-	ts, err := c.times.read(strconv.FormatInt(p.Time, 10))
+	ts, err := c.times.Read(strconv.FormatInt(p.Time, 10))
 	if err != nil {
 		return err
 	}

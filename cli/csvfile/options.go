@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
@@ -15,7 +18,7 @@ import (
 type Options struct {
 	Paths  []string // of the files; Stdin must be the only one
 	Sheets []string // of each workbook; empty means its only one
-	Flags
+	detect.Flags
 
 	Encoding     string         // of a file without a byte order mark; empty means UTF-8
 	Zone         *time.Location // of times without an offset; nil means that of the header, or UTC if the cluster agrees
@@ -42,13 +45,13 @@ type Options struct {
 
 // Check returns an error if o is invalid.
 func (o Options) Check() error {
-	hasPattern := timeReader{format: o.TimeFormat}.hasPattern()
+	hasPattern := convert.TimeReader{Format: o.TimeFormat}.HasPattern()
 	lists := slices.Concat(o.TimeColumns, o.SkipColumns, o.Nulls, o.True, o.False, o.Set, o.Text, o.Sheets)
 	namesColumns := len(lists) > 0 || o.Header != "" || o.ColumnsAs != "" || o.Split != nil
 	switch {
 	case len(o.Paths) > 1 && slices.Contains(o.Paths, Stdin):
 		return errors.New("standard input must be the only file")
-	case !slices.Contains([]Syntax{CSV, Taos, LineProtocol}, o.Syntax):
+	case !slices.Contains([]scan.Syntax{scan.CSV, scan.Taos, scan.LineProtocol}, o.Syntax):
 		return errors.New("--format must be csv, taos or lp")
 	case o.SkipLines < 0:
 		return errors.New("--skip-lines must not be negative")
@@ -56,16 +59,17 @@ func (o Options) Check() error {
 		return errors.New("--tags needs --create; an existing super table already has its tags")
 	case slices.ContainsFunc(o.Set, func(s string) bool { return strings.Index(s, "=") < 1 }):
 		return errors.New("--set needs a column and a value, as in --set tag=FT01")
-	case slices.ContainsFunc(o.True, func(s string) bool { return containsFold(o.False, s) }):
+	case slices.ContainsFunc(o.True, func(s string) bool { return convert.ContainsFold(o.False, s) }):
 		return errors.New("--true and --false name the same word")
-	case o.Syntax != LineProtocol:
+	case o.Syntax != scan.LineProtocol:
 	case namesColumns || o.Create:
 		return errors.New("line protocol names its own tables and columns: " +
-			"omit --columns-as, --create, --false, --header, --null, --set, --sheet, --skip-columns, --split, --text, --time-column and --true")
+			"omit --columns-as, --create, --false, --header, --null, --set, --sheet, --skip-columns, " +
+			"--split, --text, --time-column and --true")
 	case hasPattern:
 		return errors.New("for line protocol, --time-format must be s, ms, us or ns")
 	}
-	if err := CheckFormat(o.TimeFormat); err != nil {
+	if err := convert.CheckFormat(o.TimeFormat); err != nil {
 		return fmt.Errorf("--time-format: %w", err)
 	}
 	_, err := findEncoding(o.Encoding)
@@ -81,7 +85,7 @@ func (o Options) describe() string {
 			text += fmt.Sprintf(", %s %q", name, value)
 		}
 	}
-	add(o.Syntax != CSV, "format", o.Syntax)
+	add(o.Syntax != scan.CSV, "format", o.Syntax)
 	add(o.TimeFormat != "", "time format", o.TimeFormat)
 	add(o.AllowUnlikelyTimes, "unlikely times", "allowed")
 	add(len(o.TimeColumns) > 0, "time columns", o.TimeColumns)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 )
 
 // This file reads all files of an import, one after the other.
@@ -15,9 +17,9 @@ var errIncomplete = errors.New("another program was still writing this line: imp
 // A pass returns the records after the header of each file.
 type pass struct {
 	*importer
-	begun  int     // the number of files
-	base   int64   // the size of the files before the current one
-	reader *reader // of the current file; nil before the first
+	begun  int          // the number of files
+	base   int64        // the size of the files before the current one
+	reader *scan.Reader // of the current file; nil before the first
 }
 
 // offset returns the number of bytes consumed, in all files.
@@ -25,12 +27,12 @@ func (p *pass) offset() int64 {
 	if p.reader == nil {
 		return 0
 	}
-	return p.base + p.reader.offset
+	return p.base + p.reader.Offset
 }
 
 // next returns the next record, or io.EOF.
-func (p *pass) next(ctx context.Context) (rec record, err error) {
-	for p.reader == nil || p.reader.offset >= p.in.files[p.begun-1].size {
+func (p *pass) next(ctx context.Context) (rec scan.Record, err error) {
+	for p.reader == nil || p.reader.Offset >= p.in.files[p.begun-1].size {
 		if p.begun == len(p.in.files) {
 			return rec, io.EOF
 		}
@@ -42,14 +44,14 @@ func (p *pass) next(ctx context.Context) (rec record, err error) {
 	}
 
 	f := p.in.files[p.begun-1]
-	if rec, err = p.reader.next(); errors.Is(err, io.EOF) {
+	if rec, err = p.reader.Next(); errors.Is(err, io.EOF) {
 		err = errChanged
 	}
 	if err != nil {
 		return rec, fmt.Errorf("read %s: %w", f.Name, err)
 	}
-	if p.reader.offset == f.size && f.endsMidLine && f.hasGrown != nil && f.hasGrown() {
-		rec.fault = errIncomplete
+	if p.reader.Offset == f.size && f.endsMidLine && f.hasGrown != nil && f.hasGrown() {
+		rec.Fault = errIncomplete
 	}
 	return rec, nil
 }
@@ -70,7 +72,7 @@ func (p *pass) readLine(ctx context.Context, rows []row) ([]row, error) {
 }
 
 // eachRecord calls visit for each record, until that returns false.
-func (m *importer) eachRecord(ctx context.Context, visit func(record) bool) error {
+func (m *importer) eachRecord(ctx context.Context, visit func(scan.Record) bool) error {
 	for p := (pass{importer: m}); ; {
 		rec, err := p.next(ctx)
 		if errors.Is(err, io.EOF) {
@@ -99,19 +101,19 @@ func (m *importer) eachRow(ctx context.Context, limit int64, visit func(*row) er
 }
 
 // openReader returns a reader after the first lines of a file. It passes them to skipped, unless that is nil.
-func (m *importer) openReader(ctx context.Context, file int, lines int64, skipped func(record)) (*reader, error) {
+func (m *importer) openReader(ctx context.Context, file int, lines int64, skipped func(scan.Record)) (*scan.Reader, error) {
 	f := m.in.files[file]
 	content, err := f.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := newReader(content, m.Format.Delimiter, m.Syntax)
+	r := scan.NewReader(content, m.Format.Delimiter, m.Syntax)
 	if len(m.in.files) > 1 {
-		r.file = &f.File
+		r.File = &f.File
 	}
-	for r.lines < lines && r.offset < f.size {
-		rec, err := r.skipLine(nil)
-		if err != nil || rec.text == "" {
+	for r.Lines < lines && r.Offset < f.size {
+		rec, err := r.SkipLine(nil)
+		if err != nil || rec.Text == "" {
 			return nil, cmp.Or(err, io.ErrUnexpectedEOF)
 		}
 		if skipped != nil {

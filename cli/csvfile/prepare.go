@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -68,10 +71,10 @@ func ClusterZone(ctx context.Context, c *client.Client) (*time.Location, error) 
 	if err != nil {
 		return nil, errors.New("SELECT TIMEZONE() has an unknown result: upgrade tnode")
 	}
-	if zone, err := ParseZone(name); err == nil && zone != time.Local {
+	if zone, err := convert.ParseZone(name); err == nil && zone != time.Local {
 		return zone, nil
 	}
-	return ParseZone(present.Format("-07:00"))
+	return convert.ParseZone(present.Format("-07:00"))
 }
 
 // fetchNow returns the cluster's time.
@@ -83,7 +86,7 @@ func (j *Job) fetchNow(ctx context.Context) (time.Time, error) {
 	if len(rows.Data) != 1 || len(rows.Data[0]) != 1 {
 		return time.Time{}, errors.New("SELECT NOW() has an unknown result: upgrade tnode")
 	}
-	return parseTime(rows.Text(0, 0), time.UTC)
+	return convert.ParseTime(rows.Text(0, 0), time.UTC)
 }
 
 // fetchFirstCreated returns the creation time of the oldest super table, or "" if there is none. It
@@ -104,9 +107,9 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 		return "", err
 	}
 
-	if m.Syntax == LineProtocol {
-		m.setZone(statedZone{})
-		m.times.defaultUnit = time.Nanosecond
+	if m.Syntax == scan.LineProtocol {
+		m.setZone(detect.StatedZone{})
+		m.times.DefaultUnit = time.Nanosecond
 		m.Format.Delimiter = cmp.Or(m.Format.Delimiter, ',') // of the rejected lines
 		m.codec = &lineCodec{importer: m}
 		if err := m.survey(ctx, allLines, nil); err != nil {
@@ -127,29 +130,29 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 }
 
 // setZone sets m.times from the flags, and from what the header says about the zone.
-func (m *importer) setZone(stated statedZone) {
+func (m *importer) setZone(stated detect.StatedZone) {
 	m.zone = stated
-	m.times = timeReader{
-		format: m.TimeFormat, zone: cmp.Or(m.Zone, stated.zone, time.UTC), rival: stated.zone, now: m.db.now,
-		precision: m.db.precision, defaultUnit: m.db.precision.Unit(), allowUnlikely: m.AllowUnlikelyTimes,
+	m.times = convert.TimeReader{
+		Format: m.TimeFormat, Zone: cmp.Or(m.Zone, stated.Zone, time.UTC), Rival: stated.Zone, Now: m.db.now,
+		Precision: m.db.precision, DefaultUnit: m.db.precision.Unit(), AllowUnlikely: m.AllowUnlikelyTimes,
 	}
-	if m.Zone == nil && stated.zone == nil {
-		m.times.rival = m.db.zone
+	if m.Zone == nil && stated.Zone == nil {
+		m.times.Rival = m.db.zone
 	}
-	m.cells.times = m.times
+	m.cells.Times = m.times
 }
 
 // newCSVCodec sets m.codec, with a reading that follows only the flags.
 func newCSVCodec(m *importer) *csvCodec {
 	m.Format, m.merges = m.given, false
-	m.cells = cellReader{nulls: m.Nulls, trues: m.True, falses: m.False}
-	m.setZone(statedZone{})
-	if m.Syntax == Taos {
-		m.cells.nulls = append([]string{"NULL"}, m.Nulls...)
+	m.cells = convert.CellReader{Nulls: m.Nulls, Trues: m.True, Falses: m.False}
+	m.setZone(detect.StatedZone{})
+	if m.Syntax == scan.Taos {
+		m.cells.Nulls = append([]string{"NULL"}, m.Nulls...)
 		m.Format.RawText = true
 	}
-	m.cells.format = m.Format
-	c := &csvCodec{importer: m, reading: reading{decimalComma: m.given.DecimalComma}}
+	m.cells.Format = m.Format
+	c := &csvCodec{importer: m, reading: detect.Reading{DecimalComma: m.given.DecimalComma}}
 	m.codec = c
 	return c
 }
@@ -196,7 +199,7 @@ func (c *csvCodec) useTable(ctx context.Context, s schema) error {
 	for i, b := range c.bindings {
 		stored[b.field] = b
 		if b.Type == col.TypeVarchar {
-			c.bindings[i].Length = maxVarcharBytes
+			c.bindings[i].Length = convert.MaxVarcharBytes
 		}
 	}
 	c.splitBindings()
@@ -270,13 +273,13 @@ func (c *csvCodec) bindHeader(ctx context.Context, s schema) (err error) {
 
 // readHeaders sets c.files and c.header.
 func (c *csvCodec) readHeaders(ctx context.Context) error {
-	finder := layoutFinder{Flags: c.Flags, delimiter: c.given.Delimiter, times: c.times, key: c.keyName()}
-	var layouts []layout
+	finder := detect.LayoutFinder{Flags: c.Flags, Delimiter: c.given.Delimiter, Times: c.times, Key: c.keyName()}
+	var layouts []detect.Layout
 	for i, file := range c.in.files {
-		var l layout
+		var l detect.Layout
 		r, err := c.openReader(ctx, i, int64(c.SkipLines), nil)
 		if err == nil {
-			l, err = finder.find(r)
+			l, err = finder.Find(r)
 		}
 		if err != nil && len(c.in.files) > 1 {
 			err = fmt.Errorf("%s: %w", file.Name, err)
@@ -287,13 +290,13 @@ func (c *csvCodec) readHeaders(ctx context.Context) error {
 		layouts = append(layouts, l)
 	}
 
-	all, files, err := joinHeaders(layouts, c.Flags, &c.cells, c.schema.columns[c.schema.key:])
+	all, files, err := detect.JoinHeaders(layouts, c.Flags, &c.cells, c.schema.columns[c.schema.key:])
 	if err != nil {
 		return err
 	}
-	c.files, c.Format.Delimiter = files, files[0].delimiter
-	c.cells.format = c.Format
-	c.setZone(all.zone)
+	c.files, c.Format.Delimiter = files, files[0].Delimiter
+	c.cells.Format = c.Format
+	c.setZone(all.Zone)
 	if c.header, err = newFieldList(all, c.Options, c.schema); err != nil || c.Split == nil {
 		return err
 	}
@@ -322,7 +325,7 @@ func (c *csvCodec) check(ctx context.Context) (doubt, err error) {
 
 	// The survey has converted neither the values of untyped columns, nor a repeated time whose order it had
 	// yet to see. Numbers add nothing to the summary, but texts, times and omitted NULLs can.
-	omitsNulls := c.isWide || c.ColumnsAs != "" && c.markers().count > 0
+	omitsNulls := c.isWide || c.ColumnsAs != "" && c.markers().Count > 0
 	isIncomplete := slices.ContainsFunc(c.bindings, func(b binding) bool { return isUntyped[b.field] && (!b.Type.Numeric() || omitsNulls) })
 	if doubt == nil && (isIncomplete || c.repeats) {
 		if err := c.survey(ctx, allLines, nil); err != nil {

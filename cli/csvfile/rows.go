@@ -12,6 +12,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -30,7 +33,7 @@ var lineFaults = []sql.Code{
 type csvCodec struct {
 	*importer
 	header   fieldList
-	files    []fileHeader
+	files    []detect.FileHeader
 	splitter *splitter // nil without --split
 	schema   schema
 	bindings []binding
@@ -45,13 +48,13 @@ type csvCodec struct {
 
 	// decideReading sets these fields.
 	surveying bool // convert collects evidence and sequences
-	reading   reading
-	evidence  evidence
-	sequences map[sequenceKey]*clockOrder
+	reading   detect.Reading
+	evidence  detect.Evidence
+	sequences map[sequenceKey]*detect.ClockOrder
 	repeats   bool // the zone repeats the time of a row
 
 	// These fields belong to one pass.
-	parts      parts
+	parts      detect.Parts
 	sampled    uint64                // the table of the first row, whose rows evidence.devices gets; 0 before that row
 	lastTime   parsedTime            // a file that is sorted by time has the same one in many lines
 	knownTimes map[string]parsedTime // one that is sorted by device has the same ones for each device
@@ -59,9 +62,9 @@ type csvCodec struct {
 	values     []col.Value // of the current row, for each cell of its shape
 
 	// These fields belong to the current file of a pass.
-	file   *fileHeader
-	shape  shape   // of its rows, unless the splitter gives another
-	fields []Field // the memory of arrange; nil if the file has the fields of c.header
+	file   *detect.FileHeader
+	shape  shape        // of its rows, unless the splitter gives another
+	fields []scan.Field // the memory of arrange; nil if the file has the fields of c.header
 }
 
 // A source says which field of a row has the value for a column.
@@ -88,7 +91,7 @@ func newShape(key string, cells []source) shape {
 }
 
 // identifies reports whether b is tbname or a tag.
-func (b *binding) identifies() bool { return b.isTag || b.Name == tbname && !b.isNew }
+func (b *binding) identifies() bool { return b.isTag || b.Name == convert.Tbname && !b.isNew }
 
 // splitBindings must follow any change to c.bindings or to the reading.
 func (c *csvCodec) splitBindings() {
@@ -97,7 +100,7 @@ func (c *csvCodec) splitBindings() {
 	c.derivesName = c.schema.super
 	for i := range c.bindings {
 		b := &c.bindings[i]
-		if b.Name == tbname {
+		if b.Name == convert.Tbname {
 			c.derivesName = false
 		}
 		if b.identifies() {
@@ -114,42 +117,42 @@ func columnList(names []string) string { return " (" + strings.Join(names, ",") 
 
 func (c *csvCodec) keyName() string { return c.schema.columns[c.schema.key].Name }
 
-func (c *csvCodec) open(ctx context.Context, file int) (*reader, error) {
+func (c *csvCodec) open(ctx context.Context, file int) (*scan.Reader, error) {
 	if file == 0 {
-		c.parts, c.sampled, c.lastTime, c.knownTimes = parts{}, 0, parsedTime{}, map[string]parsedTime{}
+		c.parts, c.sampled, c.lastTime, c.knownTimes = detect.Parts{}, 0, parsedTime{}, map[string]parsedTime{}
 		if c.splitter != nil {
 			c.splitter.begin(c.bindings, c.keyName())
 		}
 	}
 	c.beginFile(&c.files[file])
 
-	r, err := c.openReader(ctx, file, int64(c.SkipLines)+c.file.titles, func(rec record) { c.parts.addTop(rec, true) })
+	r, err := c.openReader(ctx, file, int64(c.SkipLines)+c.file.Titles, func(rec scan.Record) { c.parts.AddTop(rec, true) })
 	if err == nil && c.Header == "" {
-		_, err = r.next()
+		_, err = r.Next()
 	}
 	if err == nil {
-		r.expectFields(c.file.own.width, c.Format.Delimiter, c.Syntax)
+		r.ExpectFields(c.file.Own.Width, c.Format.Delimiter, c.Syntax)
 	}
 	return r, err
 }
 
 // beginFile sets the fields that belong to the current file. Its rows do not write the columns that only other files have.
-func (c *csvCodec) beginFile(f *fileHeader) {
+func (c *csvCodec) beginFile(f *detect.FileHeader) {
 	h := &c.header
 	c.file, c.fields = f, nil
-	c.parts.begin(f, &c.cells)
-	if len(h.added) > 0 || len(f.places) < h.width || !slices.IsSorted(f.places) {
-		c.fields = append(slices.Repeat([]Field{{Null: true}}, h.width), h.added...)
+	c.parts.Begin(f, &c.cells)
+	if len(h.added) > 0 || len(f.Places) < h.Width || !slices.IsSorted(f.Places) {
+		c.fields = append(slices.Repeat([]scan.Field{{Null: true}}, h.Width), h.added...)
 	}
 
-	isInFile := make([]bool, h.width)
-	for _, field := range f.places {
+	isInFile := make([]bool, h.Width)
+	for _, field := range f.Places {
 		isInFile[field] = true
 	}
 	var cells []source
 	for i := range c.bindings {
 		b := &c.bindings[i]
-		if !b.identifies() && b.field < h.firstTarget && (b.field >= h.width || isInFile[b.field]) {
+		if !b.identifies() && b.field < h.firstTarget && (b.field >= h.Width || isInFile[b.field]) {
 			cells = append(cells, source{b, b.field})
 		}
 	}
@@ -157,42 +160,42 @@ func (c *csvCodec) beginFile(f *fileHeader) {
 }
 
 // arrange returns the fields of a record in the order of c.header, with the added ones. They are valid until the next call.
-func (c *csvCodec) arrange(fields []Field) ([]Field, error) {
-	fields, err := c.parts.arrange(fields, c.reading.trailing)
+func (c *csvCodec) arrange(fields []scan.Field) ([]scan.Field, error) {
+	fields, err := c.parts.Arrange(fields, c.reading.Trailing)
 	if err != nil || c.fields == nil {
 		return fields, err
 	}
 	for i, f := range fields {
-		c.fields[c.file.places[i]] = f
+		c.fields[c.file.Places[i]] = f
 	}
 	return c.fields, nil
 }
 
-func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
-	if rec.isBlank() {
+func (c *csvCodec) convert(rec scan.Record, rows []row) ([]row, error) {
+	if rec.IsBlank() {
 		return rows, nil
 	}
-	r := row{line: rec.line, text: rec.text, fault: rec.fault}
-	var fields []Field
+	r := row{line: rec.Line, text: rec.Text, fault: rec.Fault}
+	var fields []scan.Field
 	if r.fault == nil {
-		fields, r.fault = c.arrange(rec.fields)
+		fields, r.fault = c.arrange(rec.Fields)
 	}
 	if r.fault == nil {
 		r.fault = c.readTime(&r, fields)
-		r.disprovesZone = r.fault != nil && errors.Is(r.fault, errSkipped) && c.hasValue(fields)
+		r.disprovesZone = r.fault != nil && errors.Is(r.fault, convert.ErrSkipped) && c.hasValue(fields)
 	}
 	if r.fault != nil {
-		if c.parts.startsPart(rec) {
+		if c.parts.StartsPart(rec) {
 			return rows, nil
 		}
-		return append(rows, r), c.parts.checkMisfit(rec)
+		return append(rows, r), c.parts.CheckMisfit(rec)
 	}
-	if err := c.parts.addRow(); err != nil {
+	if err := c.parts.AddRow(); err != nil {
 		return rows, err
 	}
 
 	// Under another header, the same text is no copy.
-	r.content = contentOf(rec.text) + uint64(c.parts.headers) + uint64(rec.line.Order()-rec.line.Number)
+	r.content = contentOf(rec.Text) + uint64(c.parts.Headers) + uint64(rec.Line.Order()-rec.Line.Number)
 	if c.ColumnsAs == "" {
 		return c.appendRow(rows, r, fields)
 	}
@@ -200,9 +203,9 @@ func (c *csvCodec) convert(rec record, rows []row) ([]row, error) {
 }
 
 // hasValue reports whether a line has a value besides its time and tags.
-func (c *csvCodec) hasValue(fields []Field) bool {
+func (c *csvCodec) hasValue(fields []scan.Field) bool {
 	isValue := func(i int) bool {
-		return !c.cells.isNull(&fields[i], col.TypeDouble) && !c.cells.isMarker(fields[i].trim().Text)
+		return !c.cells.IsNull(&fields[i], col.TypeDouble) && !c.cells.IsMarker(fields[i].Trim().Text)
 	}
 	switch {
 	case c.ColumnsAs != "":
@@ -214,13 +217,13 @@ func (c *csvCodec) hasValue(fields []Field) bool {
 }
 
 // convertSignals appends a row for each value of a line, as --columns-as asks.
-func (c *csvCodec) convertSignals(line row, fields []Field, rows []row) (_ []row, err error) {
+func (c *csvCodec) convertSignals(line row, fields []scan.Field, rows []row) (_ []row, err error) {
 	name, value := &fields[c.header.signalName], &fields[c.header.signalName+1]
 	for _, i := range c.header.signals {
-		if c.cells.isNull(&fields[i], col.TypeDouble) {
+		if c.cells.IsNull(&fields[i], col.TypeDouble) {
 			continue
 		}
-		*name, *value = Field{Text: c.header.texts[i], quoted: true}, fields[i]
+		*name, *value = scan.Field{Text: c.header.Texts[i], Quoted: true}, fields[i]
 		line.content = xxhash.Sum64String(value.Text)
 		n := len(rows)
 		if rows, err = c.appendRow(rows, line, fields); err != nil {
@@ -234,7 +237,7 @@ func (c *csvCodec) convertSignals(line row, fields []Field, rows []row) (_ []row
 }
 
 // appendRow finishes r, and appends it unless it is empty.
-func (c *csvCodec) appendRow(rows []row, r row, fields []Field) ([]row, error) {
+func (c *csvCodec) appendRow(rows []row, r row, fields []scan.Field) ([]row, error) {
 	rows = append(rows, r)
 	last := &rows[len(rows)-1]
 	err := c.finishRow(last, fields)
@@ -242,12 +245,12 @@ func (c *csvCodec) appendRow(rows []row, r row, fields []Field) ([]row, error) {
 }
 
 // readTime sets the time of r.
-func (c *csvCodec) readTime(r *row, fields []Field) error {
+func (c *csvCodec) readTime(r *row, fields []scan.Field) error {
 	h := &c.header
 	text := ""
-	for n, i := range h.time {
-		if c.cells.isNull(&fields[i], col.TypeTimestamp) {
-			return fieldError{h.names[i], errNoTime}
+	for n, i := range h.Time {
+		if c.cells.IsNull(&fields[i], col.TypeTimestamp) {
+			return fieldError{h.Names[i], errNoTime}
 		}
 		if n > 0 {
 			text += " "
@@ -259,19 +262,19 @@ func (c *csvCodec) readTime(r *row, fields []Field) error {
 	if text != last.text && !last.moveWithinHour(text, c.times) {
 		*last = c.parseTime(text)
 	}
-	r.repeated = last.err != nil && errors.Is(last.err, errRepeated)
+	r.repeated = last.err != nil && errors.Is(last.err, convert.ErrRepeated)
 	if c.surveying && c.TimeFormat == "" {
-		c.evidence.addTime(&last.form, text, r.line, &c.times)
+		c.evidence.AddTime(&last.form, text, r.line, &c.times)
 	}
 	if last.err != nil && !r.repeated {
-		return fieldError{h.names[h.time[0]], last.err}
+		return fieldError{h.Names[h.Time[0]], last.err}
 	}
-	r.setTime(last.timestamp)
+	r.setTime(last.Timestamp)
 	return nil
 }
 
 // finishRow converts the fields of r, which has its time. It sets r.fault, or returns an error that stops the import.
-func (c *csvCodec) finishRow(r *row, fields []Field) error {
+func (c *csvCodec) finishRow(r *row, fields []scan.Field) error {
 	s := &c.shape
 	if c.splitter != nil {
 		own, fault := c.splitter.apply(fields, &c.cells)
@@ -301,13 +304,13 @@ func (c *csvCodec) finishRow(r *row, fields []Field) error {
 
 	c.sampled = cmp.Or(c.sampled, r.table)
 	if c.surveying && r.table == c.sampled && !r.repeated {
-		c.evidence.devices.add(c.file, r.time, fields)
+		c.evidence.Devices.Add(c.file, r.time, fields)
 	}
-	if c.surveying && r.local {
+	if c.surveying && r.Local {
 		c.noteOrder(r)
 	}
 	if r.repeated && !c.resolveRepeated(r) {
-		r.fault = fieldError{c.header.names[c.header.time[0]], c.lastTime.err}
+		r.fault = fieldError{c.header.Names[c.header.Time[0]], c.lastTime.err}
 		return nil
 	}
 	switch r.fault = c.checkKeep(r); {
@@ -323,16 +326,16 @@ func (c *csvCodec) finishRow(r *row, fields []Field) error {
 }
 
 // readValues sets c.values, and the fields of r that follow from them and from d.
-func (c *csvCodec) readValues(r *row, s *shape, d *device, fields []Field) (err error) {
+func (c *csvCodec) readValues(r *row, s *shape, d *device, fields []scan.Field) (err error) {
 	r.table, r.tags, r.signal = d.table, d.tags, s.signal
-	r.merge(d.notes)
+	r.Merge(d.notes)
 	c.values = slices.Grow(c.values[:0], len(s.cells))[:len(s.cells)]
 	nulls := 0
 	for i, cell := range s.cells {
 		if cell.Type == col.TypeNull { // the survey will choose a type that holds the value
 			continue
 		}
-		if c.values[i], err = c.cells.value(&r.notes, fields[cell.from], &cell.Column); err != nil {
+		if c.values[i], err = c.cells.Value(&r.Notes, fields[cell.from], &cell.Column); err != nil {
 			return fieldError{cell.Name, err}
 		}
 		nulls += count(c.values[i].IsNull())
@@ -404,7 +407,7 @@ func (c *csvCodec) send(ctx context.Context, _ []*row, request []byte) (fault, e
 	return nil, err
 }
 
-func (c *csvCodec) addPreview(r *row, s *shape, fields []Field) {
+func (c *csvCodec) addPreview(r *row, s *shape, fields []scan.Field) {
 	from := map[int]int{}
 	for _, cell := range slices.Concat(c.identifying, s.cells) {
 		from[cell.field] = cell.from
@@ -418,10 +421,10 @@ func (c *csvCodec) addPreview(r *row, s *shape, fields []Field) {
 			continue
 		}
 		f := fields[i]
-		if r.trimmed && (b.isTag || b.Name == tbname) {
-			f = f.trim()
+		if r.Trimmed && (b.isTag || b.Name == convert.Tbname) {
+			f = f.Trim()
 		}
-		v, _ := c.cells.value(&notes{}, f, &b.Column) // finishRow has accepted it
+		v, _ := c.cells.Value(&convert.Notes{}, f, &b.Column) // finishRow has accepted it
 		text := plainText(v)
 		if v.Type == col.TypeTimestamp {
 			text = c.formatTime(v.Int)
@@ -438,7 +441,7 @@ func (c *csvCodec) headings() [][]string {
 		kind := b.Declaration()
 		if b.isTag {
 			kind += " TAG"
-		} else if b.Name == tbname {
+		} else if b.Name == convert.Tbname {
 			kind = ""
 		}
 		table[0] = append(table[0], b.Name)

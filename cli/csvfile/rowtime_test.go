@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 )
 
 // A time that is derived from the previous line is the one that parsing gives.
@@ -11,9 +13,9 @@ func TestMoveWithinHour(t *testing.T) {
 	moved := 0
 	for seed := range uint64(2000) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		zone, _ := ParseZone(pick(random, "UTC", "Europe/Berlin", "Australia/Lord_Howe", "America/St_Johns", "+05:45"))
+		zone, _ := convert.ParseZone(pick(random, "UTC", "Europe/Berlin", "Australia/Lord_Howe", "America/St_Johns", "+05:45"))
 		c := &csvCodec{importer: &importer{times: testTimes("", zone)}, knownTimes: map[string]parsedTime{}, surveying: true}
-		c.times.order = dayFirst
+		c.times.Order = convert.DayFirst
 		layout := pick(random, time.DateTime, time.RFC3339, "02.01.2006 15:04", "2 Jan 2006 3:04:05 PM", "2006-01-02 15:04:05.000",
 			"20060102T150405-07:00", "2006-01-02 15:4", "2006-01-02 15:04-05:00", "2006-01-02 24:00:05")
 
@@ -33,8 +35,8 @@ func TestMoveWithinHour(t *testing.T) {
 				continue
 			}
 			moved++
-			if want, err := c.times.read(string(text)); err != nil || last.timestamp != want {
-				t.Fatalf("seed %d: %s in %s: got %v, want %v and %v", seed, text, zone, last.timestamp, want, err)
+			if want, err := c.times.Read(string(text)); err != nil || last.Timestamp != want {
+				t.Fatalf("seed %d: %s in %s: got %v, want %v and %v", seed, text, zone, last.Timestamp, want, err)
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -103,7 +104,7 @@ func (m *importer) readBatch(ctx context.Context, r *pass, b *batch) (err error)
 				listBytes += len(row.clause)
 			}
 			// Line protocol keeps its order, in which the first value of a field decides its type.
-			b.add(row, (row.table+row.signal)*uint64(count(m.Syntax != LineProtocol)))
+			b.add(row, (row.table+row.signal)*uint64(count(m.Syntax != scan.LineProtocol)))
 		}
 	}
 	return nil
@@ -195,7 +196,7 @@ func (m *importer) commit(rows []row, read *pass) error {
 		w.EndRecord()
 	}
 
-	var previous Line
+	var previous scan.Line
 	for i := range rows {
 		r := &rows[i]
 		if r.fault == nil {
@@ -216,7 +217,7 @@ func (m *importer) commit(rows []row, read *pass) error {
 	}
 
 	o.pending = w.Bytes
-	o.Offset, o.Lines = read.offset(), read.reader.lines
+	o.Offset, o.Lines = read.offset(), read.reader.Lines
 	o.progress("%d%%: %d lines, %d rejected", 100*o.Offset/m.in.size, o.Rows, o.Rejected)
 	return o.commit()
 }

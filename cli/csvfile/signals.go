@@ -9,6 +9,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/split"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -53,18 +56,18 @@ type signal struct {
 // prepareSplit sets c.splitter, and adds its tags and columns to c.header.
 func (c *csvCodec) prepareSplit(ctx context.Context) error {
 	h := &c.header
-	source, err := h.find("--split", []string{c.Split.Source})
+	source, err := h.Find("--split", []string{c.Split.Source})
 	if err != nil {
 		return err
 	}
-	if !slices.Contains(h.kept, source[0]) {
-		return fmt.Errorf("--split: the column %s has the time, or is skipped", h.names[source[0]])
+	if !slices.Contains(h.Kept, source[0]) {
+		return fmt.Errorf("--split: the column %s has the time, or is skipped", h.Names[source[0]])
 	}
-	h.kept = slices.DeleteFunc(h.kept, func(i int) bool { return i == source[0] })
+	h.Kept = slices.DeleteFunc(h.Kept, func(i int) bool { return i == source[0] })
 
-	s := &splitter{pattern: c.Split, source: source[0], firstTag: len(h.texts), targets: map[string]*target{}}
+	s := &splitter{pattern: c.Split, source: source[0], firstTag: len(h.Texts), targets: map[string]*target{}}
 	for _, tag := range c.Split.Tags {
-		if err := h.addTag("--split", tag, Field{}); err != nil {
+		if err := h.addTag("--split", tag, scan.Field{}); err != nil {
 			return err
 		}
 	}
@@ -75,7 +78,7 @@ func (c *csvCodec) prepareSplit(ctx context.Context) error {
 		s.reading = s.values[0]
 		if len(s.values) > 1 {
 			s.reading = -1
-			if i := slices.IndexFunc(s.values, func(field int) bool { return h.names[field] == split.ValueKey }); i >= 0 {
+			if i := slices.IndexFunc(s.values, func(field int) bool { return h.Names[field] == split.ValueKey }); i >= 0 {
 				s.reading = s.values[i]
 			}
 		}
@@ -93,35 +96,35 @@ func (c *csvCodec) prepareSplit(ctx context.Context) error {
 // listFields returns the values of {field} in the files, in the order of their lines.
 func (c *csvCodec) listFields(ctx context.Context, s *splitter) (fields []string, err error) {
 	names, isListed := map[string]bool{}, map[string]bool{}
-	add := func(name Field) {
+	add := func(name scan.Field) {
 		if names[name.Text] {
 			return
 		}
 		if len(names) < maxSignals {
 			names[strings.Clone(name.Text)] = true
 		}
-		if _, field, ok := s.pattern.Match(name.trim().Text); ok && !isListed[field] {
+		if _, field, ok := s.pattern.Match(name.Trim().Text); ok && !isListed[field] {
 			fields = append(fields, strings.Clone(field))
 			isListed[fields[len(fields)-1]] = true
 		}
 	}
 
 	switch h := &c.header; {
-	case s.source < h.width:
-		err = c.eachRecord(ctx, func(rec record) bool {
+	case s.source < h.Width:
+		err = c.eachRecord(ctx, func(rec scan.Record) bool {
 			// The survey has yet to decide whether further empty fields are the rule.
-			row, err := c.arrange(rec.fields[:min(len(rec.fields), c.file.own.width)])
-			if err == nil && !c.parts.reorders(rec) {
+			row, err := c.arrange(rec.Fields[:min(len(rec.Fields), c.file.Own.Width)])
+			if err == nil && !c.parts.Reorders(rec) {
 				add(row[s.source])
 			}
 			return len(fields) <= sql.MaxColumns
 		})
 	case h.signals != nil && s.source == h.signalName:
 		for _, i := range h.signals {
-			add(Field{Text: h.texts[i]})
+			add(scan.Field{Text: h.Texts[i]})
 		}
 	default:
-		add(h.added[s.source-h.width])
+		add(h.added[s.source-h.Width])
 	}
 	if len(fields) > sql.MaxColumns {
 		return nil, fmt.Errorf("--split: {field} has over %d values, and each would be a column: check the pattern", sql.MaxColumns)
@@ -134,16 +137,16 @@ func (c *csvCodec) addTargets(s *splitter, fields []string) {
 	h := &c.header
 	firstTag := len(c.schema.columns) - c.schema.tags
 	columns, tags := c.schema.columns[c.schema.key:firstTag], slices.Clone(c.schema.columns[firstTag:])
-	for _, field := range h.kept {
-		if findColumn(tags, h.names[field]) < 0 {
-			tags = append(tags, col.Column{Name: h.names[field], Type: col.TypeVarchar})
+	for _, field := range h.Kept {
+		if detect.FindColumn(tags, h.Names[field]) < 0 {
+			tags = append(tags, col.Column{Name: h.Names[field], Type: col.TypeVarchar})
 		}
 	}
 
 	var keys []string
 	for _, field := range fields {
 		for _, value := range s.values {
-			key := field + "_" + h.names[value]
+			key := field + "_" + h.Names[value]
 			if value == s.reading {
 				key = field
 			}
@@ -210,10 +213,10 @@ func (s *splitter) begin(bindings []binding, key string) {
 }
 
 // apply sets the tags among the fields of a row. It returns the shape of the row, or nil if that is the shape of its file.
-func (s *splitter) apply(fields []Field, cells *cellReader) (*shape, error) {
-	sig := s.lookUp(fields[s.source].trim().Text)
+func (s *splitter) apply(fields []scan.Field, cells *convert.CellReader) (*shape, error) {
+	sig := s.lookUp(fields[s.source].Trim().Text)
 	for i, tag := range sig.tags {
-		fields[s.firstTag+i] = Field{Text: tag, quoted: true}
+		fields[s.firstTag+i] = scan.Field{Text: tag, Quoted: true}
 	}
 	if sig.target == nil {
 		return nil, sig.fault
@@ -224,12 +227,12 @@ func (s *splitter) apply(fields []Field, cells *cellReader) (*shape, error) {
 		text := strings.TrimSpace(fields[cell.from].Text)
 		isBool := strings.EqualFold(text, "true") || strings.EqualFold(text, "false")
 		if isBool && cell.Type.Storage() != col.StoreBytes {
-			fields[cell.from] = Field{Text: strconv.Itoa(count(len(text) == len("true")))}
+			fields[cell.from] = scan.Field{Text: strconv.Itoa(count(len(text) == len("true")))}
 		}
 	}
 	if s.reading >= 0 {
 		text := strings.TrimSpace(fields[s.reading].Text)
-		if notationOf(text) == notNumber && !cells.isState(text) && !cells.isNull(&fields[s.reading], col.TypeDouble) {
+		if convert.NotationOf(text) == convert.NotNumber && !cells.IsState(text) && !cells.IsNull(&fields[s.reading], col.TypeDouble) {
 			result = &sig.target.wordShape
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -26,11 +28,11 @@ type summary struct {
 
 	rejected    int64
 	faults      faultCounts
-	swapped     error // the first errSwapped
-	wrongZone   error // the fault of the first row that disproves the zone
-	orderProven bool  // a day is above 12
-	shiftedLine Line  // the first with a time that timeReader.rival would make another moment
-	unsure      bool  // as in children
+	swapped     error     // the first ErrSwapped
+	wrongZone   error     // the fault of the first row that disproves the zone
+	orderProven bool      // a day is above 12
+	shiftedLine scan.Line // the first with a time that TimeReader.rival would make another moment
+	unsure      bool      // as in children
 
 	// findDuplicates sets these fields.
 	rows       int64
@@ -50,7 +52,7 @@ func (s *summary) reset(rejects string) {
 func (s *summary) reject(r *row) {
 	s.rejected++
 	s.faults.add(r)
-	if s.swapped == nil && errors.Is(r.fault, errSwapped) {
+	if s.swapped == nil && errors.Is(r.fault, convert.ErrSwapped) {
 		s.swapped = r.describeFault()
 	}
 	if s.wrongZone == nil && r.disprovesZone {
@@ -81,23 +83,23 @@ func (s *summary) add(r *row) error {
 	s.lines++
 	s.first = min(s.first, r.time)
 	s.last = max(s.last, r.time)
-	s.local = s.local || r.local
-	if r.truncated {
+	s.local = s.local || r.Local
+	if r.Truncated {
 		s.truncated.add(line, 0)
 	}
-	if r.nullText {
+	if r.NullText {
 		s.nullTexts.add(line, 0)
 	}
-	if r.garbled {
+	if r.Garbled {
 		s.garbled.add(line, 0)
 	}
 	if r.omittedNull {
 		s.omitted.add(line, 0)
 	}
-	if r.trimmed {
+	if r.Trimmed {
 		s.trimmed.add(line, 0)
 	}
-	s.unguarded += int64(r.unguarded)
+	s.unguarded += int64(r.Unguarded)
 	return s.keys.add(key{table: r.table, time: r.time, line: line, tags: r.tags, columns: r.signal, content: r.content})
 }
 
@@ -139,7 +141,7 @@ func (m *importer) report(verb string) string {
 		fmt.Fprintf(&b, ", from %s to %s", m.formatTime(s.first), m.formatTime(s.last))
 	}
 	b.WriteString(".\n")
-	if s.local && m.Zone == nil && m.zone.zone == nil {
+	if s.local && m.Zone == nil && m.zone.Zone == nil {
 		b.WriteString("Times without an offset are read as UTC. For another zone, use --timezone.\n")
 	}
 	if f := s.trimmed; f.count > 0 {
@@ -170,7 +172,7 @@ func (m *importer) report(verb string) string {
 	}
 	if f := s.truncated; f.count > 0 {
 		fmt.Fprintf(&b, "Warning: %s with a time that is truncated to the database's PRECISION '%s', such as line %v.\n",
-			screen.Count(f.count, "line"), m.times.precision, m.in.line(f.line))
+			screen.Count(f.count, "line"), m.times.Precision, m.in.line(f.line))
 	}
 	if f := s.nullTexts; f.count > 0 {
 		fmt.Fprintf(&b, "Warning: %s with the word NULL as a text, such as line %v. If it means no value, use --null NULL.\n",
@@ -178,7 +180,7 @@ func (m *importer) report(verb string) string {
 	}
 	if f := s.garbled; f.count > 0 {
 		fmt.Fprintf(&b, "Warning: %s with invalid characters, such as line %v. To correct them, %s.\n",
-			screen.Count(f.count, "line"), m.in.line(f.line), encodingAdvice)
+			screen.Count(f.count, "line"), m.in.line(f.line), scan.EncodingAdvice)
 	}
 	if f := s.omitted; f.count > 0 && m.isWide {
 		fmt.Fprintf(&b, "Warning: %s with empty fields, such as line %v. "+
@@ -196,5 +198,5 @@ func (m *importer) report(verb string) string {
 }
 
 func (m *importer) formatTime(ticks int64) string {
-	return m.times.precision.Time(ticks).In(m.times.zone).Format(time.RFC3339Nano)
+	return m.times.Precision.Time(ticks).In(m.times.Zone).Format(time.RFC3339Nano)
 }

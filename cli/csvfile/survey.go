@@ -9,6 +9,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
@@ -45,13 +48,13 @@ func (m *importer) tally(r *row, rejected bool) error {
 	s := &m.summary
 	// A day above 12 cannot be a month, so it proves the order of --time-format.
 	if r.hasTime && !s.orderProven {
-		s.orderProven = m.db.precision.Time(r.time).In(m.times.zone).Day() > 12
+		s.orderProven = m.db.precision.Time(r.time).In(m.times.Zone).Day() > 12
 	}
 	if rejected {
 		s.reject(r)
 		return nil
 	}
-	if r.shifted && s.shiftedLine.Number == 0 {
+	if r.Shifted && s.shiftedLine.Number == 0 {
 		s.shiftedLine = r.line
 	}
 	return s.add(r)
@@ -66,13 +69,13 @@ func (m *importer) checkSurvey() error {
 		return m.refuse(fmt.Errorf("%w; otherwise correct or remove the line", s.wrongZone))
 	case s.lines == 0 && s.rejected > 0:
 		return fmt.Errorf("cannot import any line of %s: %w", m.in.name, s.faults.commonest())
-	case s.local && m.Zone == nil && m.zone.isOpen():
+	case s.local && m.Zone == nil && m.zone.IsOpen():
 		return m.refuse(fmt.Errorf("the header %.80q does not say whether the times follow summer time: "+
-			"name the zone, such as --timezone Europe/Berlin, or a fixed offset, such as --timezone +01:00", m.zone.name))
-	case s.shiftedLine.Number > 0 && m.zone.zone != nil:
+			"name the zone, such as --timezone Europe/Berlin, or a fixed offset, such as --timezone +01:00", m.zone.Name))
+	case s.shiftedLine.Number > 0 && m.zone.Zone != nil:
 		return m.refuse(fmt.Errorf("the header %.80q means the zone %s, in which line %v has another time than in --timezone %s: "+
 			"omit --timezone, or if the header is wrong, replace it with --header and --skip-lines",
-			m.zone.name, m.zone.zone, s.shiftedLine, m.Zone))
+			m.zone.Name, m.zone.Zone, s.shiftedLine, m.Zone))
 	case s.shiftedLine.Number > 0:
 		return m.refuse(fmt.Errorf("line %v has a time without an offset, and the cluster's time zone is not UTC: "+
 			"name the file's zone, such as --timezone %s or --timezone UTC", s.shiftedLine, m.db.zone))
@@ -97,22 +100,22 @@ func (m *importer) refuse(cause error) error {
 func (c *csvCodec) decideReading(ctx context.Context) error {
 	defer func() { c.surveying = false }()
 	c.surveying = true
-	g := given{
-		delimiter: c.Format.Delimiter, delimiterFlag: c.given.Delimiter != 0,
-		decimalFlag: c.DecimalGiven || c.given.DecimalComma, times: c.times,
+	g := detect.Given{
+		Delimiter: c.Format.Delimiter, DelimiterFlag: c.given.Delimiter != 0,
+		DecimalFlag: c.DecimalGiven || c.given.DecimalComma, Times: c.times,
 	}
 
 	var question error
 	for _, limit := range []int64{proposalLines, allLines} {
 		for revised := true; revised; {
-			c.evidence = evidence{profiles: make([]profile, len(c.header.texts))}
-			c.sequences, c.repeats = map[sequenceKey]*clockOrder{}, false
+			c.evidence = detect.Evidence{Profiles: make([]detect.Profile, len(c.header.Texts))}
+			c.sequences, c.repeats = map[sequenceKey]*detect.ClockOrder{}, false
 			if err := c.survey(ctx, limit, nil); err != nil {
 				return err
 			}
 
 			before := c.reading
-			c.reading, question = c.evidence.revise(before, g, &c.parts, c.numericFields())
+			c.reading, question = c.evidence.Revise(before, g, &c.parts, c.numericFields())
 			revised = c.reading != before
 			c.applyReading()
 		}
@@ -125,17 +128,17 @@ func (c *csvCodec) decideReading(ctx context.Context) error {
 
 // applyReading makes the conversions follow c.reading.
 func (c *csvCodec) applyReading() {
-	c.Format.DecimalComma = c.reading.decimalComma
-	c.times.order, c.times.defaultUnit = c.reading.order, cmp.Or(units[c.reading.unit], c.times.defaultUnit)
-	c.cells.times, c.cells.format, c.cells.grouped = c.times, c.Format, c.reading.grouped
-	c.decisions = append(c.files[0].describe(), c.reading.describe()...)
+	c.Format.DecimalComma = c.reading.DecimalComma
+	c.times.Order, c.times.DefaultUnit = c.reading.Order, cmp.Or(convert.Units[c.reading.Unit], c.times.DefaultUnit)
+	c.cells.Times, c.cells.Format, c.cells.Grouped = c.times, c.Format, c.reading.Grouped
+	c.decisions = append(c.files[0].Describe(), c.reading.Describe()...)
 	c.splitBindings()
 }
 
 // numericFields returns the fields whose columns have a numeric type, or would get one by the evidence.
 func (c *csvCodec) numericFields() (fields []int) {
 	for _, b := range c.bindings {
-		if b.Type.Numeric() || b.Type == col.TypeNull && c.evidence.profiles[b.field].column(b.Name).Type.Numeric() {
+		if b.Type.Numeric() || b.Type == col.TypeNull && c.evidence.Profiles[b.field].Column(b.Name).Type.Numeric() {
 			fields = append(fields, b.field)
 		}
 	}
@@ -143,18 +146,18 @@ func (c *csvCodec) numericFields() (fields []int) {
 }
 
 // addEvidence adds the fields of a row to c.evidence. d is its device, or nil if that is invalid.
-func (c *csvCodec) addEvidence(s *shape, fields []Field, d *device, line Line) error {
+func (c *csvCodec) addEvidence(s *shape, fields []scan.Field, d *device, line scan.Line) error {
 	for _, cells := range [...][]source{c.identifying, s.cells} {
 		for _, cell := range cells {
 			f := &fields[cell.from]
 			if cell.isNew && !utf8.ValidString(f.Text) {
-				return fmt.Errorf("line %v is not in UTF-8: %s", line, encodingAdvice)
+				return fmt.Errorf("line %v is not in UTF-8: %s", line, scan.EncodingAdvice)
 			}
-			var seen *content
+			var seen *detect.Content
 			if d != nil && len(c.identifying) > 0 {
 				seen = &d.contents[cell.field]
 			}
-			c.evidence.profiles[cell.field].add(&c.cells, f, cell.Type, seen, line)
+			c.evidence.Profiles[cell.field].Add(&c.cells, f, cell.Type, seen, line)
 		}
 	}
 	return nil
@@ -168,15 +171,15 @@ func (c *csvCodec) checkDevices() error {
 	}
 	var candidates []int
 	for _, b := range c.bindings {
-		if b.isNew && b.field < c.header.width {
+		if b.isNew && b.field < c.header.Width {
 			candidates = append(candidates, b.field)
 		}
 	}
-	if field := c.evidence.devices.findDeviceColumn(candidates, c.numericFields(), &c.cells); field >= 0 {
+	if field := c.evidence.Devices.FindDeviceColumn(candidates, c.numericFields(), &c.cells); field >= 0 {
 		return c.refuse(fmt.Errorf("each value of the column %s has its own sequence of rows: "+
-			"if it names a device, use --tags %[1]s; if the file has one device, use --tags ''", c.header.names[field]))
+			"if it names a device, use --tags %[1]s; if the file has one device, use --tags ''", c.header.Names[field]))
 	}
-	if err := c.evidence.devices.checkFiles(); err != nil && c.summary.duplicates.count == 0 {
+	if err := c.evidence.Devices.CheckFiles(); err != nil && c.summary.duplicates.count == 0 {
 		return c.refuse(err)
 	}
 	return nil
@@ -185,12 +188,12 @@ func (c *csvCodec) checkDevices() error {
 func (c *csvCodec) separator() string {
 	var candidates []int
 	for _, b := range c.bindings {
-		if !b.isTag && b.Name != tbname && b.field < c.header.width {
+		if !b.isTag && b.Name != convert.Tbname && b.field < c.header.Width {
 			candidates = append(candidates, b.field)
 		}
 	}
-	if field := c.evidence.devices.findSeparator(candidates); field >= 0 {
-		return strings.Join(append(slices.Clone(c.Tags), c.header.names[field]), ",")
+	if field := c.evidence.Devices.FindSeparator(candidates); field >= 0 {
+		return strings.Join(append(slices.Clone(c.Tags), c.header.Names[field]), ",")
 	}
 	return ""
 }
@@ -199,24 +202,24 @@ func (c *csvCodec) separator() string {
 func (c *csvCodec) printAssumptions() {
 	var phrases []string
 	if c.given.Delimiter == 0 && c.Format.Delimiter != ',' {
-		phrases = append(phrases, "the delimiter "+delimiterFlag(c.Format.Delimiter))
+		phrases = append(phrases, "the delimiter "+detect.DelimiterFlag(c.Format.Delimiter))
 	}
 	if c.Format.DecimalComma && !c.given.DecimalComma {
 		phrases = append(phrases, "decimal commas")
 	}
 	phrases = append(phrases, c.decisions...)
-	if h := &c.header; len(h.time) > 1 && len(c.TimeColumns) == 0 {
-		phrases = append(phrases, fmt.Sprintf("the time in %s and %s", h.names[h.time[0]], h.names[h.time[1]]))
+	if h := &c.header; len(h.Time) > 1 && len(c.TimeColumns) == 0 {
+		phrases = append(phrases, fmt.Sprintf("the time in %s and %s", h.Names[h.Time[0]], h.Names[h.Time[1]]))
 	}
-	if c.summary.local && c.Zone == nil && c.zone.zone != nil {
-		phrases = append(phrases, fmt.Sprintf("the header's time zone %s", c.zone.zone))
+	if c.summary.local && c.Zone == nil && c.zone.Zone != nil {
+		phrases = append(phrases, fmt.Sprintf("the header's time zone %s", c.zone.Zone))
 	}
-	if markers := c.markers(); markers.count > 0 {
+	if markers := c.markers(); markers.Count > 0 {
 		phrases = append(phrases, fmt.Sprintf("no value in %s such as %q in line %v",
-			screen.Count(markers.count, "cell"), markers.text, markers.line))
+			screen.Count(markers.Count, "cell"), markers.Text, markers.Line))
 	}
-	if c.parts.headers > 0 {
-		phrases = append(phrases, fmt.Sprintf("%d joined files", c.parts.headers+len(c.files)))
+	if c.parts.Headers > 0 {
+		phrases = append(phrases, fmt.Sprintf("%d joined files", c.parts.Headers+len(c.files)))
 	}
 	if len(phrases) > 0 {
 		fmt.Fprintf(c.Log, "Assuming %s.\n", strings.Join(phrases, ", "))
@@ -224,10 +227,10 @@ func (c *csvCodec) printAssumptions() {
 }
 
 // markers returns the cells that are stored as NULL because of a text such as NaN.
-func (c *csvCodec) markers() (all sample) {
+func (c *csvCodec) markers() (all detect.Sample) {
 	for _, b := range c.bindings {
 		if b.Type.Numeric() || b.Type == col.TypeBool {
-			all.merge(c.evidence.profiles[b.field].markers)
+			all.Merge(c.evidence.Profiles[b.field].Markers)
 		}
 	}
 	return all

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/detect"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -39,8 +40,8 @@ func (c *csvCodec) fitTexts(stored map[int]binding) {
 			continue
 		}
 		c.bindings[i].Length = stored[b.field].Length
-		if longest := c.evidence.profiles[b.field].maxBytes; longest > stored[b.field].Length {
-			c.bindings[i].Length = varcharLength(longest)
+		if longest := c.evidence.Profiles[b.field].MaxBytes; longest > stored[b.field].Length {
+			c.bindings[i].Length = detect.VarcharLength(longest)
 		}
 	}
 }

@@ -4,7 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/cli/collector"
+	"github.com/tarbitrator/tarbitrator/cli/telegraf"
+
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
@@ -34,9 +35,10 @@ func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Fin
 			list = append(list, warning("collector", renew,
 				"collector %s at %s would lose values while a host is dead: it sends %s rows a second, %d%% of what its file then sustains",
 				cell("user_name"), cell("address"), cell("rows_per_second"), percent))
-		case cell("state") == "active" && collector.NeedsRenewal(cell("telegraf"), cell("mqtt_for")):
+		case cell("state") == "active" && telegraf.NeedsRenewal(cell("telegraf"), cell("mqtt_for")):
 			list = append(list, warning("collector", renew,
-				"collector %s at %s runs Telegraf %s with a file for another release: if it reads MQTT, it may store retained messages again",
+				"collector %s at %s runs Telegraf %s with a file for another release: "+
+					"if it reads MQTT, it may store retained messages again",
 				cell("user_name"), cell("address"), cell("telegraf")))
 		}
 	}

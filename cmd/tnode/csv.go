@@ -9,6 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -34,10 +36,10 @@ func csvFlags(more ...cli.Flag) []cli.Flag {
 }
 
 // csvJob reads csvFlags and connects. The caller must close the job's client.
-func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, config client.Config, err error) {
+func csvJob(c *cli.Context, syntax scan.Syntax) (job csvfile.Job, config client.Config, err error) {
 	job = csvfile.Job{
 		Table:  sql.TableName{Database: c.String("database"), Name: c.String("table")},
-		Format: csvfile.Format{DecimalComma: c.Bool("decimal-comma"), RawText: c.Bool("raw-text")},
+		Format: convert.Format{DecimalComma: c.Bool("decimal-comma"), RawText: c.Bool("raw-text")},
 		Path:   c.Args().First(), Overwrite: c.Bool("overwrite"), Restart: c.Bool("restart"), Log: os.Stderr,
 	}
 	var delimiterErr error
@@ -50,9 +52,9 @@ func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, config clie
 		err = errors.New("expected the name of a file")
 	case c.NArg() > 1 && c.Command.Name == "export":
 		err = errors.New("expected the name of one file")
-	case syntax == csvfile.LineProtocol && job.Table.Database != "" && job.Table.Name == "":
+	case syntax == scan.LineProtocol && job.Table.Database != "" && job.Table.Name == "":
 		err = sql.CheckDatabaseName(job.Table.Database)
-	case syntax == csvfile.LineProtocol:
+	case syntax == scan.LineProtocol:
 		err = errors.New("line protocol needs --database, and no --table")
 	case job.Table.Database == "" || job.Table.Name == "":
 		err = errors.New("--database and --table are required")

@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/shell"
 )
 
@@ -33,7 +34,7 @@ func exportCommand() *cli.Command {
 				return usage(c, errors.New("expected the name of a file; for standard output, use tnode sql --format csv"), false)
 			}
 
-			job, config, err := csvJob(c, csvfile.CSV)
+			job, config, err := csvJob(c, scan.CSV)
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/split"
 )
 
@@ -32,7 +34,7 @@ func importCommand() *cli.Command {
 			&cli.GenericFlag{Name: "sheet", Value: new(textList), Usage: "`NAME` of the sheet of a workbook; repeat the flag for several"},
 			&cli.StringFlag{
 				Name:  "format",
-				Value: string(csvfile.CSV),
+				Value: string(scan.CSV),
 				Usage: "`FORMAT` of the file: csv, taos (CSV from TDengine's shell), or lp (line protocol, without --table)",
 			},
 			&cli.StringFlag{
@@ -130,7 +132,7 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 	o = csvfile.Options{
 		Paths:       c.Args().Slice(),
 		Sheets:      *c.Generic("sheet").(*textList),
-		Syntax:      csvfile.Syntax(c.String("format")),
+		Syntax:      scan.Syntax(c.String("format")),
 		Encoding:    c.String("encoding"),
 		TimeFormat:  c.String("time-format"),
 		TimeColumns: list("time-column"),
@@ -156,7 +158,7 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 	}
 
 	if c.IsSet("timezone") {
-		if o.Zone, err = csvfile.ParseZone(c.String("timezone")); err != nil {
+		if o.Zone, err = convert.ParseZone(c.String("timezone")); err != nil {
 			return o, fmt.Errorf("--timezone: %w", err)
 		}
 	}

@@ -65,7 +65,7 @@ func TestImportResumesStandardInput(t *testing.T) {
 	input := gzipped(text)
 	rejects := filepath.Join(t.TempDir(), "in")
 	args := func(host string) []string {
-		return csvArgs("import", host, "d.s", "--create", "--tags", "n", "--time-format", "s", "--rejects", rejects+".rejected", "-")
+		return csvArgs("import", host, "d.s", "--create", "--tags", "n", "--time-format", "s", "--keep-last", "--rejects", rejects+".rejected", "-")
 	}
 	killStalledImport(t, h, input, args)
 

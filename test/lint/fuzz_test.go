@@ -35,8 +35,10 @@ var notFuzzed = map[string]string{
 	"node/query/exec.pageScan.tableSet":                 "a hash that it has computed itself",
 	"node/query/expr.binBounds":                         "it needs tables, so FuzzQuery in node/query covers it",
 	"cli/csvfile.csvCodec.parseTime":                    throughCodec,
-	"cli/csvfile.periodOf":                              throughCodec,
-	"cli/csvfile.cellReader.kindOf":                     throughCodec,
+	"cli/csvfile/detect.periodOf":                       throughImport,
+	"cli/csvfile/detect.kindOf":                         throughImport,
+	"cli/csvfile/detect.ParseHeaderFlag":                "package scan splits it",
+	"cli/csvfile/convert.parseNumber":                   throughImport,
 	"cli/csvfile.ClusterZone":                           "an offset that the cluster has formatted",
 	"node/api/influxql.parse":                           "FuzzInfluxQL in node/query covers it, with tables",
 	"node/api/influxql.valueAt":                         "a number that it has formatted itself",
@@ -54,7 +56,7 @@ var notFuzzed = map[string]string{
 	"mnode/meta.View.idSetting":                         "a number that the program has formatted",
 	"cmd/tarbitrator.serveKey":                          "encoding/json decodes two strings from the machine's root",
 	"cli/collector.hostURLs":                            "the standard library parses addresses that the cluster has validated",
-	"cli/collector.presentRate":                         "a number that the cluster has formatted",
+	"cli/collector.observe":                             "a number that the cluster has formatted",
 	"node.ParseConfig":                                  "FuzzParse in internal/conf covers it",
 	"internal/certs.ParseCA":                            "the standard library parses a file of the machine's root",
 	"node/host/invite.Token.call":                       "encoding/json decodes the response of an authenticated host",
@@ -94,6 +96,7 @@ var notFuzzed = map[string]string{
 const (
 	functionTable = "FuzzExpression calls it through the table of functions"
 	throughCodec  = "FuzzInfer calls it through the interface codec"
+	throughImport = "the fuzz tests of cli/csvfile reach it with whole files"
 	random        = "random bytes"
 	fromSystem    = "numbers from the operating system"
 	plainJSON     = "encoding/json decodes a response to its own request into plain fields"

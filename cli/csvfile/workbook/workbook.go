@@ -39,7 +39,8 @@ func Open(r io.ReaderAt, size int64) (*Book, error) {
 	if err := verify(r, size); err != nil {
 		return nil, err
 	}
-	file, err := excelize.OpenReader(io.NewSectionReader(r, 0, size), excelize.Options{UnzipSizeLimit: MaxBytes, UnzipXMLSizeLimit: MaxBytes})
+	limits := excelize.Options{UnzipSizeLimit: MaxBytes, UnzipXMLSizeLimit: MaxBytes}
+	file, err := excelize.OpenReader(io.NewSectionReader(r, 0, size), limits)
 	if err != nil {
 		return nil, fmt.Errorf("%w (%w)", errFormat, err)
 	}

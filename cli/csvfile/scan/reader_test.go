@@ -1,4 +1,4 @@
-package csvfile
+package scan
 
 import (
 	"fmt"
@@ -24,14 +24,14 @@ func appendRecord(b []byte, fields []Field) []byte {
 	return w.Bytes
 }
 
-func readAll(t *testing.T, text string) (records []record) {
-	r := newReader(strings.NewReader(text), ',', CSV)
-	for rec, err := r.next(); err == nil; rec, err = r.next() {
-		rec.fields = slices.Clone(rec.fields)
+func readAll(t *testing.T, text string) (records []Record) {
+	r := NewReader(strings.NewReader(text), ',', CSV)
+	for rec, err := r.Next(); err == nil; rec, err = r.Next() {
+		rec.Fields = slices.Clone(rec.Fields)
 		records = append(records, rec)
 	}
-	if r.offset != int64(len(text)) {
-		t.Fatalf("consumed %d of %d bytes", r.offset, len(text))
+	if r.Offset != int64(len(text)) {
+		t.Fatalf("consumed %d of %d bytes", r.Offset, len(text))
 	}
 	return records
 }
@@ -47,10 +47,10 @@ func TestReader(t *testing.T) {
 	} {
 		var got []byte
 		for _, r := range readAll(t, text) {
-			if r.fault != nil {
-				r.fields = []Field{{Text: "fault"}}
+			if r.Fault != nil {
+				r.Fields = []Field{{Text: "fault"}}
 			}
-			got = appendRecord(fmt.Appendf(got, "%v:", r.line), r.fields)
+			got = appendRecord(fmt.Appendf(got, "%v:", r.Line), r.Fields)
 		}
 		if string(got) != want {
 			t.Errorf("%.40q: got %q, want %q", text, got, want)
@@ -63,7 +63,7 @@ func TestRecordAcrossBuffers(t *testing.T) {
 	for n := range len(line) + 1 {
 		for _, window := range []int{minWindowBytes, maxRecordBytes} {
 			got := readAll(t, strings.Repeat("x", window-n-2)+"\n"+line+"z")
-			if len(got) != 3 || got[1].text != line || got[1].fault != nil {
+			if len(got) != 3 || got[1].Text != line || got[1].Fault != nil {
 				t.Errorf("split after %d of %d bytes: %+v", n, window, got[1:])
 			}
 		}
@@ -80,15 +80,15 @@ func FuzzRecord(tf *testing.F) {
 		want := []Field{{Text: text}, {Null: true}, {Text: text}}
 		line := string(appendRecord(nil, want))
 		sameValue := func(a, b Field) bool { return a.Text == b.Text && a.Null == b.Null }
-		if got := readAll(t, line); len(line) < maxRecordBytes && (len(got) != 1 || !slices.EqualFunc(got[0].fields, want, sameValue)) {
+		if got := readAll(t, line); len(line) < maxRecordBytes && (len(got) != 1 || !slices.EqualFunc(got[0].Fields, want, sameValue)) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})
 }
 
 func TestTaosQuotes(t *testing.T) {
-	fields, _, err := parseRecord(nil, "'it's, \"\"a\"\"\nb','',NULL,\"c\"\"\",'d'\r\n", ',', Taos)
-	want := []Field{{Text: "it's, \"\"a\"\"\nb", quoted: true}, {quoted: true}, {Text: "NULL"}, {Text: `c"`, quoted: true}, {Text: "d", quoted: true}}
+	fields, _, err := ParseRecord(nil, "'it's, \"\"a\"\"\nb','',NULL,\"c\"\"\",'d'\r\n", ',', Taos)
+	want := []Field{{Text: "it's, \"\"a\"\"\nb", Quoted: true}, {Quoted: true}, {Text: "NULL"}, {Text: `c"`, Quoted: true}, {Text: "d", Quoted: true}}
 	if err != nil || !slices.Equal(fields, want) {
 		t.Errorf("got %+v and %v", fields, err)
 	}
@@ -103,9 +103,9 @@ func TestLinesOfLineProtocol(t *testing.T) {
 		"m s=L\"a\\\"\nb\" 1\nm v=2 2":                       "m s=L\"a\\\"\nb\" 1\n|m v=2 2",
 	} {
 		var got []string
-		r := newReader(strings.NewReader(file), ',', LineProtocol)
-		for rec, err := r.next(); err == nil; rec, err = r.next() {
-			got = append(got, rec.text)
+		r := NewReader(strings.NewReader(file), ',', LineProtocol)
+		for rec, err := r.Next(); err == nil; rec, err = r.Next() {
+			got = append(got, rec.Text)
 		}
 		if strings.Join(got, "|") != want {
 			t.Errorf("%q: got %q", file, got)
@@ -114,7 +114,7 @@ func TestLinesOfLineProtocol(t *testing.T) {
 
 	// Otherwise each invalid line would cost a copy of the reader's largest window.
 	for _, invalid := range []string{"m s=\"a\",v=n/a 1\n", "m s=\"a 1\n", "m s=\"a\",t=\"b 1\n", "bad\r"} {
-		if _, n, _ := splitLine(nil, strings.Repeat(invalid, 10_000)); n > 2*len(invalid) {
+		if _, n, _ := SplitLine(nil, strings.Repeat(invalid, 10_000)); n > 2*len(invalid) {
 			t.Errorf("%q: examined %d bytes", invalid, n)
 		}
 	}

@@ -1,4 +1,4 @@
-package csvfile
+package detect
 
 import (
 	"cmp"
@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
 )
 
 // This file reads the time zone in the name of a time column, such as "Date Time, GMT-07:00".
@@ -21,21 +23,21 @@ var (
 	abbreviation = regexp.MustCompile(`(?:[(\[]|\p{Ll}(?:.*\PL)?)([A-Z]{2,3}T|MES?Z)(?:$|\PL)`)
 )
 
-// A statedZone is what the name of a time column says about its zone. The zero value says nothing.
-type statedZone struct {
-	name string         // of the column
-	zone *time.Location // nil if the name leaves the zone open
+// A StatedZone is what the name of a time column says about its zone. The zero value says nothing.
+type StatedZone struct {
+	Name string         // of the column
+	Zone *time.Location // nil if the name leaves the zone open
 }
 
 // zoneIn returns what name says about a zone.
-func zoneIn(name string) statedZone {
-	if zone, err := ParseZone(zonePath.FindString(name)); err == nil && zonePath.MatchString(name) {
-		return statedZone{name, zone}
+func zoneIn(name string) StatedZone {
+	if zone, err := convert.ParseZone(zonePath.FindString(name)); err == nil && zonePath.MatchString(name) {
+		return StatedZone{name, zone}
 	}
 
 	// An abbreviation may belong to several zones, and many files keep it while they change to summer time.
 	if match := abbreviation.FindStringSubmatch(name); match != nil && match[1] != "GMT" || strings.Contains(name, "BST") {
-		return statedZone{name: name}
+		return StatedZone{Name: name}
 	}
 
 	match := universal.FindStringSubmatch(name)
@@ -43,20 +45,20 @@ func zoneIn(name string) statedZone {
 		match = bareOffset.FindStringSubmatch(name)
 	}
 	if match == nil {
-		return statedZone{}
+		return StatedZone{}
 	}
-	sign, hours, minutes, rest := plainSign(match[1]), match[2], cmp.Or(match[3], "00"), match[4]
+	sign, hours, minutes, rest := convert.PlainSign(match[1]), match[2], cmp.Or(match[3], "00"), match[4]
 	if sign == "" {
-		return statedZone{name, time.UTC}
+		return StatedZone{name, time.UTC}
 	}
 
 	// Windows calls a zone with summer time "(UTC+01:00) Amsterdam, Berlin", so only an offset at the end is certain.
-	zone, err := ParseZone(fmt.Sprintf("%s%02s:%s", sign, hours, minutes))
+	zone, err := convert.ParseZone(fmt.Sprintf("%s%02s:%s", sign, hours, minutes))
 	if err != nil || strings.Trim(rest, ")] ") != "" {
-		return statedZone{name: name}
+		return StatedZone{Name: name}
 	}
-	return statedZone{name, zone}
+	return StatedZone{name, zone}
 }
 
-// isOpen reports whether the name mentions a zone without determining it.
-func (z statedZone) isOpen() bool { return z.name != "" && z.zone == nil }
+// IsOpen reports whether the name mentions a zone without determining it.
+func (z StatedZone) IsOpen() bool { return z.Name != "" && z.Zone == nil }

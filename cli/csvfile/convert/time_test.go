@@ -1,4 +1,4 @@
-package csvfile
+package convert
 
 import (
 	"strings"
@@ -9,9 +9,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func timesOf(format string, zone *time.Location) timeReader {
+func timesOf(format string, zone *time.Location) TimeReader {
 	now := time.Date(2026, 12, 30, 0, 0, 0, 0, time.UTC)
-	return timeReader{format: format, zone: zone, precision: col.Millisecond, defaultUnit: time.Millisecond, now: now}
+	return TimeReader{Format: format, Zone: zone, Precision: col.Millisecond, DefaultUnit: time.Millisecond, Now: now}
 }
 
 func TestReadTime(t *testing.T) {
@@ -62,8 +62,8 @@ func TestReadTime(t *testing.T) {
 		{"%m/%d/%y %I:%M %p", "12/1/99 13:05 PM", "of the format '%m/%d/%y %I:%M %p'"},
 		{"%d/%b/%Y:%H:%M:%S %z", "25/Oct/2026:02:30:00 +0100", "2026-10-25T01:30:00Z"},
 	} {
-		ts, err := timesOf(c.format, berlin).read(c.text)
-		got := col.Millisecond.Time(ts.ticks).Format(time.RFC3339Nano)
+		ts, err := timesOf(c.format, berlin).Read(c.text)
+		got := col.Millisecond.Time(ts.Ticks).Format(time.RFC3339Nano)
 		if ts.truncated {
 			got += " truncated"
 		}
@@ -78,8 +78,8 @@ func TestReadTime(t *testing.T) {
 
 func TestTimeBeyondNanoseconds(t *testing.T) {
 	times := timesOf("", time.UTC)
-	times.precision = col.Nanosecond
-	if ts, err := times.read("9999-12-31"); err == nil {
+	times.Precision = col.Nanosecond
+	if ts, err := times.Read("9999-12-31"); err == nil {
 		t.Errorf("got %+v, want an error", ts)
 	}
 }
@@ -90,7 +90,7 @@ func TestCheckPattern(t *testing.T) {
 			t.Errorf("%q was accepted", pattern)
 		}
 	}
-	for _, pattern := range commonFormats[len(units):] {
+	for _, pattern := range commonFormats[len(Units):] {
 		if err := checkPattern(pattern); err != nil {
 			t.Errorf("%q: %v", pattern, err)
 		}
@@ -109,10 +109,10 @@ func FuzzTime(tf *testing.F) {
 			timesOf(format, time.FixedZone("", 3600)).readValue(text)
 		}
 		for pattern, layout := range map[string]string{"%d.%m.%Y %H:%M:%S": "2.1.2006 15:04:05", "%b %d %y %I:%M %p": "Jan 2 06 3:04 PM"} {
-			got, err := timesOf(pattern, time.UTC).read(text)
+			got, err := timesOf(pattern, time.UTC).Read(text)
 			want, wantErr := time.Parse(layout, text)
-			if err == nil && wantErr == nil && got.ticks != want.UnixMilli() {
-				t.Errorf("%q: got %d, want %s", text, got.ticks, want)
+			if err == nil && wantErr == nil && got.Ticks != want.UnixMilli() {
+				t.Errorf("%q: got %d, want %s", text, got.Ticks, want)
 			}
 		}
 	})

@@ -1,4 +1,4 @@
-package csvfile
+package detect
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
@@ -29,7 +31,7 @@ const (
 	kindCode              // digits that no numeric type holds
 	kindBool
 	kindTime
-	kindMarker // one of commonNulls
+	kindMarker // one of CommonNulls
 	kindInfinity
 	kindQuantity // a number with a unit, or in a notation that import does not read
 	kindText
@@ -56,13 +58,13 @@ const amount = `[-+−<>]? ?\.?\d+(?:[.,'\p{Zs}]\d+)*`
 var suffixed = regexp.MustCompile(`^[-+−]?(?:0|[1-9]\d*)(?:[.,]\d+)*(\p{Zs}?[\pL\pS%‰*(][\pL\pS%‰²³23/·.() ]{0,15}|\p{Zs}1/\pL+)$`)
 
 // kindOf classifies s, which has the notation n.
-func kindOf(c *cellReader, s string, n notation) kind {
-	s = plainSign(s)
-	unsigned := withoutSign(s)
+func kindOf(c *convert.CellReader, s string, n convert.Notation) kind {
+	s = convert.PlainSign(s)
+	unsigned := convert.WithoutSign(s)
 	switch {
-	case c.isState(s):
+	case c.IsState(s):
 		return kindBool
-	case n <= noSeparator && isDigits(unsigned):
+	case n <= convert.NoSeparator && convert.IsDigits(unsigned):
 		v, err := strconv.ParseInt(s, 10, 64)
 		switch {
 		case err != nil:
@@ -73,19 +75,19 @@ func kindOf(c *cellReader, s string, n notation) kind {
 			return kindLargeInteger
 		}
 		return kindInteger
-	case n != notNumber:
+	case n != convert.NotNumber:
 		return kindFraction
 	case slices.Contains([]string{"true", "false", "True", "False", "TRUE", "FALSE"}, s):
 		return kindBool
-	case containsFold(commonNulls, s):
+	case convert.ContainsFold(convert.CommonNulls, s):
 		return kindMarker
-	case containsFold(infinities, s):
+	case convert.ContainsFold(convert.Infinities, s):
 		return kindInfinity
-	case !strings.ContainsAny(s, digits):
+	case !strings.ContainsAny(s, convert.Digits):
 		return kindText
 	}
 
-	if _, err := c.times.convert(s); !errors.Is(err, errNotTime) {
+	if _, err := c.Times.Convert(s); !errors.Is(err, convert.ErrNotTime) {
 		return kindTime
 	}
 	if len(s) < 40 && quantity.MatchString(s) {
@@ -97,45 +99,45 @@ func kindOf(c *cellReader, s string, n notation) kind {
 // maxWords bounds profile.words.
 const maxWords = 8
 
-// profile describes the values of one field. For a field that has a column already, it holds only
+// Profile describes the values of one field. For a field that has a column already, it holds only
 // the first four fields.
-type profile struct {
+type Profile struct {
 	values   int64
-	maxBytes int
+	MaxBytes int
 	numbers  numberEvidence
-	markers  sample // the values of kindMarker
+	Markers  Sample // the values of kindMarker
 
 	counts   [kinds]int64
 	bits     int64    // the values 0 and 1
 	signed   bool     // a number has a sign
-	words    []sample // the first distinct values that are no number
-	quantity sample
+	words    []Sample // the first distinct values that are no number
+	quantity Sample
 	suffix   string // of the first value of kindText
-	suffixed sample // the values of kindText, up to the first without that suffix
+	suffixed Sample // the values of kindText, up to the first without that suffix
 
 	// In a historian's file, the words of some devices share a column with the numbers of others.
 	numericDevices int    // those with only numbers
-	text           sample // the values of kindText
+	text           Sample // the values of kindText
 
 	// The word NULL is no value beside numbers, booleans or times. These fields decide if there are none.
 	quotedNull bool   // in quotes, as export writes that text
-	bareNull   sample // without quotes
+	bareNull   Sample // without quotes
 }
 
-// content is what one device has had in one field so far.
-type content uint8
+// Content is what one device has had in one field so far.
+type Content uint8
 
 const (
-	noContent content = iota
+	noContent Content = iota
 	onlyNumbers
 	someText
 )
 
-// add adds a field whose column has the type t. That is col.TypeNull if it is to be inferred. device, unless nil, is
+// Add adds a field whose column has the type t. That is col.TypeNull if it is to be inferred. device, unless nil, is
 // what the device of the row has had in the field so far.
-func (p *profile) add(cells *cellReader, f *Field, t col.Type, device *content, line Line) {
-	if len(f.Text) <= maxVarcharBytes { // a longer text is rejected
-		p.maxBytes = max(p.maxBytes, len(f.Text))
+func (p *Profile) Add(cells *convert.CellReader, f *scan.Field, t col.Type, device *Content, line scan.Line) {
+	if len(f.Text) <= convert.MaxVarcharBytes { // a longer text is rejected
+		p.MaxBytes = max(p.MaxBytes, len(f.Text))
 	}
 
 	switch {
@@ -143,14 +145,14 @@ func (p *profile) add(cells *cellReader, f *Field, t col.Type, device *content, 
 		if k, hasValue := p.classify(cells, f, line); hasValue && device != nil {
 			p.noteDevice(device, k)
 		}
-	case cells.isNull(f, t):
+	case cells.IsNull(f, t):
 	case t.Numeric() || t == col.TypeBool:
 		text := strings.TrimSpace(f.Text)
-		n := notationOf(text)
+		n := convert.NotationOf(text)
 		p.values++
 		p.numbers[n].add(text, line)
-		if n == notNumber && cells.isMarker(text) {
-			p.markers.add(text, line)
+		if n == convert.NotNumber && cells.IsMarker(text) {
+			p.Markers.add(text, line)
 		}
 	default:
 		p.values++
@@ -158,7 +160,7 @@ func (p *profile) add(cells *cellReader, f *Field, t col.Type, device *content, 
 }
 
 // noteDevice updates the content of a device for a value of kind k.
-func (p *profile) noteDevice(c *content, k kind) {
+func (p *Profile) noteDevice(c *Content, k kind) {
 	switch isNumber := k <= kindFraction; {
 	case isNumber && *c == noContent:
 		*c = onlyNumbers
@@ -170,12 +172,12 @@ func (p *profile) noteDevice(c *content, k kind) {
 }
 
 // classify adds a field without a column, and returns the kind of its value, if it has one.
-func (p *profile) classify(cells *cellReader, f *Field, line Line) (_ kind, hasValue bool) {
+func (p *Profile) classify(cells *convert.CellReader, f *scan.Field, line scan.Line) (_ kind, hasValue bool) {
 	text := strings.TrimSpace(f.Text)
-	if cells.isNull(f, col.TypeDouble) {
+	if cells.IsNull(f, col.TypeDouble) {
 		switch {
-		case !isNullWord(text) || slices.Contains(cells.nulls, text):
-		case f.quoted:
+		case !scan.IsNullWord(text) || slices.Contains(cells.Nulls, text):
+		case f.Quoted:
 			p.quotedNull = true
 		default:
 			p.bareNull.add(text, line)
@@ -183,7 +185,7 @@ func (p *profile) classify(cells *cellReader, f *Field, line Line) (_ kind, hasV
 		return 0, false
 	}
 
-	n := notationOf(text)
+	n := convert.NotationOf(text)
 	k := kindOf(cells, text, n)
 	p.numbers[n].add(text, line)
 	p.values++
@@ -193,44 +195,45 @@ func (p *profile) classify(cells *cellReader, f *Field, line Line) (_ kind, hasV
 	case kindInteger:
 		p.signed = p.signed || text[0] < '0' || text[0] > '9'
 	case kindMarker:
-		p.markers.add(text, line)
+		p.Markers.add(text, line)
 	case kindQuantity:
 		p.quantity.add(text, line)
 	case kindText:
 		p.text.add(text, line)
 	}
-	if k == kindText && p.suffixed.count == p.counts[k]-1 {
+	if k == kindText && p.suffixed.Count == p.counts[k]-1 {
 		if match := suffixed.FindStringSubmatch(text); match != nil && (p.suffix == "" || p.suffix == strings.TrimSpace(match[1])) {
 			p.suffix = strings.Clone(strings.TrimSpace(match[1]))
 			p.suffixed.add(text, line)
 		}
 	}
 
-	isNewWord := k > kindCode && len(p.words) < maxWords && !slices.ContainsFunc(p.words, func(s sample) bool { return s.text == text })
+	isNewWord := k > kindCode && len(p.words) < maxWords && !slices.ContainsFunc(p.words, func(s Sample) bool { return s.Text == text })
 	if isNewWord {
-		p.words = append(p.words, sample{})
+		p.words = append(p.words, Sample{})
 		p.words[len(p.words)-1].add(text, line)
 	}
 	return k, true
 }
 
-func (p *profile) count(of ...kind) (n int64) {
+func (p *Profile) count(of ...kind) (n int64) {
 	for _, k := range of {
 		n += p.counts[k]
 	}
 	return n
 }
 
-func (p *profile) isEmpty() bool { return p.values == 0 && !p.quotedNull && p.bareNull.count == 0 }
+// IsEmpty reports whether the field has no value in any line.
+func (p *Profile) IsEmpty() bool { return p.values == 0 && !p.quotedNull && p.bareNull.Count == 0 }
 
 // hasReadings reports whether a number has a sign or a fraction, which a code or a count would not.
-func (p *profile) hasReadings() bool {
-	return p.signed || p.numbers.of(point, comma, groupedPoint, groupedComma, unclearPoint, unclearComma).count > 0
+func (p *Profile) hasReadings() bool {
+	return p.signed || slices.ContainsFunc(p.numbers[convert.Point:], func(s Sample) bool { return s.Count > 0 })
 }
 
-// column returns a type that holds all values. Integers become a DOUBLE unless that could round them,
+// Column returns a type that holds all values. Integers become a DOUBLE unless that could round them,
 // because the next file may have fractions.
-func (p *profile) column(name string) col.Column {
+func (p *Profile) Column(name string) col.Column {
 	values := p.values // without those that any numeric column takes
 	if p.count(kindInteger, kindLargeInteger, kindFraction) > 0 {
 		values -= p.count(kindMarker)
@@ -243,7 +246,7 @@ func (p *profile) column(name string) col.Column {
 	t := col.TypeDouble
 	switch values {
 	case 0: // only the word NULL
-		return p.textColumn(name)
+		return p.TextColumn(name)
 	case integers + p.count(kindFraction):
 	case integers + p.count(kindLargeInteger):
 		t = col.TypeBigInt
@@ -253,79 +256,81 @@ func (p *profile) column(name string) col.Column {
 	case p.count(kindTime):
 		t = col.TypeTimestamp
 	default:
-		return p.textColumn(name)
+		return p.TextColumn(name)
 	}
 	return col.Column{Name: name, Type: t, Length: t.Width()}
 }
 
-func (p *profile) textColumn(name string) col.Column {
-	return col.Column{Name: name, Type: col.TypeVarchar, Length: varcharLength(p.maxBytes)}
+// TextColumn returns a VARCHAR that holds all values.
+func (p *Profile) TextColumn(name string) col.Column {
+	return col.Column{Name: name, Type: col.TypeVarchar, Length: VarcharLength(p.MaxBytes)}
 }
 
-// varcharLength returns the length to declare for texts of up to maxBytes.
-func varcharLength(maxBytes int) int {
+// VarcharLength returns the length to declare for texts of up to MaxBytes.
+func VarcharLength(maxBytes int) int {
 	length := minVarcharBytes
 	for length < maxBytes {
 		length *= 2
 	}
-	return min(length, maxVarcharBytes)
+	return min(length, convert.MaxVarcharBytes)
 }
 
-// doubt returns an error if column could give measurements a type in which they are no numbers, or
+// Doubt returns an error if column could give measurements a type in which they are no numbers, or
 // reject some of them.
-func (p *profile) doubt(cells *cellReader) error {
+func (p *Profile) Doubt(cells *convert.CellReader) error {
 	numbers := p.count(kindInteger, kindLargeInteger, kindFraction)
-	words := slices.DeleteFunc(slices.Clone(p.words), func(s sample) bool {
-		return cells.isState(s.text) || numbers > 0 && cells.isMarker(s.text)
+	words := slices.DeleteFunc(slices.Clone(p.words), func(s Sample) bool {
+		return cells.IsState(s.Text) || numbers > 0 && cells.IsMarker(s.Text)
 	})
 	quantities, texts := p.quantity, p.count(kindBool, kindTime, kindText)
-	if p.suffixed.count == texts && len(p.words) > 1 {
-		quantities.merge(p.suffixed)
+	if p.suffixed.Count == texts && len(p.words) > 1 {
+		quantities.Merge(p.suffixed)
 		texts = 0
 	}
-	isState := func(s sample) bool { return containsFold(commonStates, s.text) }
-	hasDigits := func(s sample) bool {
-		return strings.ContainsFunc(s.text, unicode.IsDigit) && !containsFold(commonNulls, s.text) && !containsFold(infinities, s.text)
+	isState := func(s Sample) bool { return convert.ContainsFold(convert.CommonStates, s.Text) }
+	hasDigits := func(s Sample) bool {
+		isKnown := convert.ContainsFold(convert.CommonNulls, s.Text) || convert.ContainsFold(convert.Infinities, s.Text)
+		return strings.ContainsFunc(s.Text, unicode.IsDigit) && !isKnown
 	}
 	// However often a broken sensor writes Bad Input, it has few different words.
 	mayBeFaults := len(p.words) < maxWords && (p.hasReadings() || !slices.ContainsFunc(words, hasDigits))
-	isText := texts > numbers+quantities.count && (numbers == 0 || len(p.words) > 1 && !mayBeFaults)
-	t, unreadable := p.column("").Type, p.numbers.unreadable(cells)
+	isText := texts > numbers+quantities.Count && (numbers == 0 || len(p.words) > 1 && !mayBeFaults)
+	t, unreadable := p.Column("").Type, p.numbers.unreadable(cells)
 
 	switch {
-	case p.values == 0 && p.bareNull.count > 0:
+	case p.values == 0 && p.bareNull.Count > 0:
 		return fmt.Errorf("line %v has %q, and no line has another value: if that means no value, use --null '%[2]s'",
-			p.bareNull.line, p.bareNull.text)
-	case t.Numeric() && unreadable.count > 0:
+			p.bareNull.Line, p.bareNull.Text)
+	case t.Numeric() && unreadable.Count > 0:
 		return fmt.Errorf("line %v has %q, but other numbers have another decimal separator: correct the file",
-			unreadable.line, unreadable.text)
-	case p.numericDevices > 0 && p.text.count > 0 && (texts > numbers || len(words) == 0):
+			unreadable.Line, unreadable.Text)
+	case p.numericDevices > 0 && p.text.Count > 0 && (texts > numbers || len(words) == 0):
 		return fmt.Errorf("line %v has %q, which would make text of the numbers of other devices: %s",
-			p.text.line, p.text.text, stateAdvice+", or give each signal a column with --split")
+			p.text.Line, p.text.Text, convert.StateAdvice+", or give each signal a column with --split")
 	case len(words) == 0, t == col.TypeBool, isText && !t.Numeric():
 		return nil
-	case quantities.count > 0 && p.count(kindPadded, kindCode) == 0:
+	case quantities.Count > 0 && p.count(kindPadded, kindCode) == 0:
 		return fmt.Errorf("line %v has %q, which would be stored as text: export the file with plain numbers, without units",
-			quantities.line, quantities.text)
+			quantities.Line, quantities.Text)
 	case p.count(kindMarker, kindInfinity) == p.values:
 		return fmt.Errorf("line %v has %q, and no line has a number: if that means no value, use %s",
-			words[0].line, words[0].text, nullFlags(words))
+			words[0].Line, words[0].Text, nullFlags(words))
 	case numbers == 0:
 		return nil
 	case slices.ContainsFunc(words, isState): // --null would discard values
 		word := words[slices.IndexFunc(words, isState)]
-		return fmt.Errorf("line %v has %q among numbers: %s", word.line, word.text, stateAdvice)
+		return fmt.Errorf("line %v has %q among numbers: %s", word.Line, word.Text, convert.StateAdvice)
 	case slices.ContainsFunc(words, hasDigits):
 		word := words[slices.IndexFunc(words, hasDigits)]
-		return fmt.Errorf("line %v has %q among numbers: export the file with plain numbers, without units", word.line, word.text)
+		return fmt.Errorf("line %v has %q among numbers: export the file with plain numbers, without units", word.Line, word.Text)
 	}
-	return fmt.Errorf("line %v has %q among numbers: if that means no value, use %s", words[0].line, words[0].text, nullFlags(words))
+	return fmt.Errorf("line %v has %q among numbers: if that means no value, use %s", words[0].Line, words[0].Text, nullFlags(words))
 }
 
-func nullFlags(words []sample) string {
+func nullFlags(words []Sample) string {
 	flags := make([]string, len(words))
 	for i, word := range words {
-		flags[i] = "--null '" + strings.ReplaceAll(screen.Printable(word.text), "'", `'\''`) + "'"
+		flags[i] = "--null '" + strings.ReplaceAll(screen.Printable(word.Text), "'", `'\''`) + "'"
 	}
 	return strings.Join(flags, " ")
 }

@@ -1,4 +1,6 @@
-package csvfile
+// Package scan splits the text of an import into records: those of RFC 4180, or points of line protocol. It does not use
+// encoding/csv, which converts CR LF inside quotes to LF, and does not distinguish an empty field from "".
+package scan
 
 import (
 	"bytes"
@@ -11,9 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/textfile"
 )
-
-// This file reads the records of RFC 4180. It does not use encoding/csv, which converts
-// CR LF inside quotes to LF, and does not distinguish an empty field from "".
 
 // Syntax is the kind of file to import.
 type Syntax string
@@ -30,27 +29,28 @@ type Field struct {
 	Text string
 	Null bool
 
-	quoted bool // in the file that it was read from
+	Quoted bool // in the file that it was read from
 }
 
-// isBlank reports whether f has no value. The command copy of Windows ends a file with Ctrl-Z.
-func (f Field) isBlank() bool {
-	return f.Null || !f.quoted && (f.Text == "\x1a" || strings.TrimSpace(f.Text) == "")
+// IsBlank reports whether f has no value. The command copy of Windows ends a file with Ctrl-Z.
+func (f Field) IsBlank() bool {
+	return f.Null || !f.Quoted && (f.Text == "\x1a" || strings.TrimSpace(f.Text) == "")
 }
 
-// isPadded reports whether f has outer spaces that no quotes protect.
-func (f Field) isPadded() bool { return !f.quoted && len(strings.TrimSpace(f.Text)) < len(f.Text) }
+// IsPadded reports whether f has outer spaces that no quotes protect.
+func (f Field) IsPadded() bool { return !f.Quoted && len(strings.TrimSpace(f.Text)) < len(f.Text) }
 
-// trim removes the spaces around a padded field.
-func (f Field) trim() Field {
-	if !f.isPadded() {
+// Trim removes the spaces around a padded field.
+func (f Field) Trim() Field {
+	if !f.IsPadded() {
 		return f
 	}
 	text := strings.TrimSpace(f.Text)
 	return Field{Text: text, Null: text == ""}
 }
 
-func isNullWord(s string) bool { return len(s) == len("null") && strings.EqualFold(s, "null") }
+// IsNullWord reports whether s is the word NULL, in any case.
+func IsNullWord(s string) bool { return len(s) == len("null") && strings.EqualFold(s, "null") }
 
 // ByteOrderMark begins the UTF-8 files that Excel and some editors write.
 const ByteOrderMark = "\ufeff"
@@ -98,32 +98,32 @@ func (l Line) Order() int64 {
 	return int64(l.File.Index)*LinesPerFile + l.Number
 }
 
-// record is one row of a file. It spans several lines if a quoted field contains line breaks.
-type record struct {
-	line   Line   // its first line
-	text   string // as in the file
-	fields []Field
-	fault  error // the reason to reject it
+// Record is one row of a file. It spans several lines if a quoted field contains line breaks.
+type Record struct {
+	Line   Line   // its first line
+	Text   string // as in the file
+	Fields []Field
+	Fault  error // the reason to reject it
 }
 
-// isBlank reports whether rec is a line of CSV without any value.
-func (rec *record) isBlank() bool { return rec.fault == nil && usedWidth(rec.fields) == 0 }
+// IsBlank reports whether rec is a line of CSV without any value.
+func (rec *Record) IsBlank() bool { return rec.Fault == nil && UsedWidth(rec.Fields) == 0 }
 
-// reader splits a file into records. A malformed record ends with its first line, so that one stray
+// Reader splits a file into records. A malformed record ends with its first line, so that one stray
 // quote does not hide the lines after it.
 //
 // The fields of a record are valid until the next record is read. Its texts are parts of a larger string,
 // so they must be cloned to be kept for long.
-type reader struct {
+type Reader struct {
 	in     io.Reader
-	file   *File // as in Line
+	File   *File // as in Line
 	split  splitFunc
 	window string // the bytes that were read, but not consumed; at most maxRecordBytes
 	err    error  // of in, after the window
 	buffer []byte
 	fields []Field
-	offset int64 // the bytes consumed
-	lines  int64 // the lines consumed
+	Offset int64 // the bytes consumed
+	Lines  int64 // the lines consumed
 
 	// splitAtLF, unless nil, is split for a record in which a CR alone is no line end. It fails unless the record fits the header.
 	splitAtLF splitFunc
@@ -135,18 +135,19 @@ const minWindowBytes = 64 << 10
 // splitFunc parses the record at the start of data, and appends to fields. n is the number of bytes that it examined.
 type splitFunc func(fields []Field, data string) (_ []Field, n int, err error)
 
-func newReader(in io.Reader, delimiter byte, syntax Syntax) *reader {
+// NewReader returns a Reader for a text in UTF-8. Line protocol ignores delimiter.
+func NewReader(in io.Reader, delimiter byte, syntax Syntax) *Reader {
 	split := func(fields []Field, data string) ([]Field, int, error) {
-		return parseRecord(fields, data, delimiter, syntax)
+		return ParseRecord(fields, data, delimiter, syntax)
 	}
 	if syntax == LineProtocol {
-		split = splitLine
+		split = SplitLine
 	}
-	return &reader{in: in, split: split}
+	return &Reader{in: in, split: split}
 }
 
 // extend makes the window longer. It returns false if the window is full or the input has ended.
-func (r *reader) extend() bool {
+func (r *Reader) extend() bool {
 	if r.err != nil || len(r.window) == maxRecordBytes {
 		return false
 	}
@@ -159,7 +160,7 @@ func (r *reader) extend() bool {
 }
 
 // read fills r.buffer from start to end, or sets r.err. It returns the end of the bytes.
-func (r *reader) read(start, end int) int {
+func (r *Reader) read(start, end int) int {
 	for start < end && r.err == nil {
 		var n int
 		n, r.err = r.in.Read(r.buffer[start:end])
@@ -168,8 +169,8 @@ func (r *reader) read(start, end int) int {
 	return start
 }
 
-// next returns the next record, or io.EOF.
-func (r *reader) next() (record, error) {
+// Next returns the next record, or io.EOF.
+func (r *Reader) Next() (Record, error) {
 	for {
 		// Each of several joined files may begin with a byte order mark.
 		data := strings.TrimPrefix(r.window, ByteOrderMark)
@@ -188,34 +189,34 @@ func (r *reader) next() (record, error) {
 			case r.extend():
 				continue
 			case r.err != nil && (r.window == "" || !errors.Is(r.err, io.EOF)):
-				return record{}, r.err
+				return Record{}, r.err
 			case fault == nil && len(r.window) == maxRecordBytes:
 				fault = errLongLine
 			}
 		}
 		if fault != nil {
-			return r.skipLine(fault)
+			return r.SkipLine(fault)
 		}
 
-		rec := record{line: Line{r.lines + 1, r.file}, text: data[:n], fields: fields}
-		r.fields, r.endsCR = fields, strings.HasSuffix(rec.text, "\r")
+		rec := Record{Line: Line{r.Lines + 1, r.File}, Text: data[:n], Fields: fields}
+		r.fields, r.endsCR = fields, strings.HasSuffix(rec.Text, "\r")
 		r.consume(len(r.window) - len(data) + n)
-		r.lines++
-		for _, rest := cutLine(rec.text); rest != ""; _, rest = cutLine(rest) {
-			r.lines++
+		r.Lines++
+		for _, rest := CutLine(rec.Text); rest != ""; _, rest = CutLine(rest) {
+			r.Lines++
 		}
 		return rec, nil
 	}
 }
 
 // mayContainCR reports whether a CR alone ends the first n bytes of data, in a file whose lines end otherwise.
-func (r *reader) mayContainCR(data string, n int) bool {
+func (r *Reader) mayContainCR(data string, n int) bool {
 	isLoneCR := n > 1 && n < len(data) && data[n-1] == '\r' && data[n] != '\r'
 	return isLoneCR && r.splitAtLF != nil && !r.endsCR
 }
 
-// expectFields sets r.splitAtLF.
-func (r *reader) expectFields(width int, delimiter byte, syntax Syntax) {
+// ExpectFields sets r.splitAtLF.
+func (r *Reader) ExpectFields(width int, delimiter byte, syntax Syntax) {
 	r.splitAtLF = func(fields []Field, data string) (_ []Field, n int, err error) {
 		fields, n, err = parseFields(fields, data, delimiter, syntax, '\n')
 		if err == nil && (len(fields) != width || data[n-1] != '\n') {
@@ -225,13 +226,13 @@ func (r *reader) expectFields(width int, delimiter byte, syntax Syntax) {
 	}
 }
 
-func (r *reader) consume(n int) {
+func (r *Reader) consume(n int) {
 	r.window = r.window[n:]
-	r.offset += int64(n)
+	r.Offset += int64(n)
 }
 
-// cutLine returns the first line of text without its end, and the text after that end.
-func cutLine(text string) (line, rest string) {
+// CutLine returns the first line of text without its end, and the text after that end.
+func CutLine(text string) (line, rest string) {
 	// Searching in pieces keeps a file without line feeds from being searched to its end for each line.
 	const piece = 256
 	for start := 0; start < len(text); start += piece {
@@ -250,16 +251,16 @@ func cutLine(text string) (line, rest string) {
 	return text, ""
 }
 
-// skipLine returns the next line as a faulty record, with at most maxRecordBytes of its text.
-func (r *reader) skipLine(fault error) (record, error) {
-	line, rest := cutLine(r.window)
+// SkipLine returns the next line as a faulty record, with at most maxRecordBytes of its text.
+func (r *Reader) SkipLine(fault error) (Record, error) {
+	line, rest := CutLine(r.window)
 	for rest == "" && r.extend() {
-		line, rest = cutLine(r.window)
+		line, rest = CutLine(r.window)
 	}
-	r.lines++
-	rec := record{line: Line{r.lines, r.file}, text: r.window[:len(r.window)-len(rest)], fault: fault}
+	r.Lines++
+	rec := Record{Line: Line{r.Lines, r.File}, Text: r.window[:len(r.window)-len(rest)], Fault: fault}
 	ended := len(line) < len(r.window)
-	r.consume(len(rec.text))
+	r.consume(len(rec.Text))
 
 	for !ended && r.err == nil { // discard the rest of a long line
 		chunk := r.buffer[:r.read(0, len(r.buffer))]
@@ -268,7 +269,7 @@ func (r *reader) skipLine(fault error) (record, error) {
 		if ended {
 			r.window = string(chunk[n+textfile.LineEnd(chunk[n:]):])
 		}
-		r.offset += int64(len(chunk) - len(r.window))
+		r.Offset += int64(len(chunk) - len(r.window))
 	}
 	if r.window != "" || errors.Is(r.err, io.EOF) {
 		return rec, nil
@@ -276,8 +277,8 @@ func (r *reader) skipLine(fault error) (record, error) {
 	return rec, r.err
 }
 
-// parseRecord is the splitFunc of CSV.
-func parseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ []Field, n int, err error) {
+// ParseRecord is the splitFunc of CSV.
+func ParseRecord(fields []Field, data string, delimiter byte, syntax Syntax) (_ []Field, n int, err error) {
 	return parseFields(fields, data, delimiter, syntax, '\r')
 }
 
@@ -342,7 +343,7 @@ func unquote(quoted string) Field {
 	if quoted[0] == '"' {
 		text = strings.ReplaceAll(text, `""`, `"`)
 	}
-	return Field{Text: text, quoted: true}
+	return Field{Text: text, Quoted: true}
 }
 
 // quotedPrefix returns the quoted text at the start of data, including its quotes, or "" if there is
@@ -374,14 +375,14 @@ func singleQuotedPrefix(data string, delimiter byte) (quoted string, closed bool
 	}
 }
 
-// usedWidth returns the number of fields, without the empty ones at the end.
-func usedWidth(fields []Field) int {
+// UsedWidth returns the number of fields, without the empty ones at the end.
+func UsedWidth(fields []Field) int {
 	n := len(fields)
-	for n > 0 && fields[n-1].isBlank() {
+	for n > 0 && fields[n-1].IsBlank() {
 		n--
 	}
 	return n
 }
 
-// encodingAdvice is the remedy for a text that is not in UTF-8.
-const encodingAdvice = "name the file's encoding, such as --encoding windows-1252, shift_jis or utf-16le"
+// EncodingAdvice is the remedy for a text that is not in UTF-8.
+const EncodingAdvice = "name the file's encoding, such as --encoding windows-1252, shift_jis or utf-16le"

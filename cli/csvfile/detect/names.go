@@ -1,4 +1,4 @@
-package csvfile
+package detect
 
 import (
 	"fmt"
@@ -14,11 +14,11 @@ import (
 
 var superscripts = strings.NewReplacer("²", "2", "³", "3")
 
-// numberBytes is reserved for the suffix that freeName adds.
+// numberBytes is reserved for the suffix that FreeName adds.
 const numberBytes = len("_99999")
 
-// plainName returns the name for the field with the index i: "Flow (m³/h)" becomes flow_m3_h.
-func plainName(text string, i int) string {
+// PlainName returns the name for the field with the index i: "Flow (m³/h)" becomes flow_m3_h.
+func PlainName(text string, i int) string {
 	words := strings.FieldsFunc(superscripts.Replace(strings.ToLower(text)), func(r rune) bool {
 		return !unicode.In(r, unicode.Letter, unicode.Mark, unicode.Digit)
 	})
@@ -28,14 +28,14 @@ func plainName(text string, i int) string {
 	return printable.Truncate(strings.Join(words, "_"), sql.MaxName-numberBytes)
 }
 
-// sign matches what tells A+ from A-, and one unit from another. A hyphen between two words, or between two spaces, is no sign.
-var sign = regexp.MustCompile(`[+<>−≤≥↑↓‰℃℉\p{Sc}]|[\pL\d][-–]($|[^\pL\d])|(^|[^\pL\d])[-–][\pL\d]|\s[-–]\s*($|[(\[])`)
+// Sign matches what tells A+ from A-, and one unit from another. A hyphen between two words, or between two spaces, is no sign.
+var Sign = regexp.MustCompile(`[+<>−≤≥↑↓‰℃℉\p{Sc}]|[\pL\d][-–]($|[^\pL\d])|(^|[^\pL\d])[-–][\pL\d]|\s[-–]\s*($|[(\[])`)
 
 var (
 	signWords = strings.NewReplacer("+", " plus ", "-", " minus ", "−", " minus ", "–", " minus ",
 		"<", " lt ", ">", " gt ", "≤", " le ", "≥", " ge ", "↑", " up ", "↓", " down ",
 		"‰", " permille ", "℃", " c ", "℉", " f ", "$", " dollar ", "€", " euro ", "£", " pound ", "¥", " yen ")
-	signWord = regexp.MustCompile(`^` + anySignWord + `_|_` + anySignWord + `\b|_` + anySignWord + `(_)`)
+	SignWord = regexp.MustCompile(`^` + anySignWord + `_|_` + anySignWord + `\b|_` + anySignWord + `(_)`)
 )
 
 const anySignWord = `(plus|minus|lt|gt|le|ge|up|down|permille|c|f|dollar|euro|pound|yen|u[0-9a-f]{4})`
@@ -44,30 +44,30 @@ var (
 	currency = regexp.MustCompile(`\p{Sc}`)
 
 	// milli matches the prefix of a unit that is common with mega too. In small letters, mW and MW would be equal.
-	milli = regexp.MustCompile(`(^|\PL)m(Wh?|Pa|Hz|J|[ΩΩ]|[Oo]hm|VA[Rr]?h?)($|\PL)`)
+	Milli = regexp.MustCompile(`(^|\PL)m(Wh?|Pa|Hz|J|[ΩΩ]|[Oo]hm|VA[Rr]?h?)($|\PL)`)
 )
 
-// spelledName is plainName with words for what that drops: "A- (kWh)" becomes a_minus_kwh, and "P (mW)" p_milli_w.
-func spelledName(text string, i int) string {
-	text = sign.ReplaceAllStringFunc(text, signWords.Replace)
+// SpelledName is PlainName with words for what that drops: "A- (kWh)" becomes a_minus_kwh, and "P (mW)" p_milli_w.
+func SpelledName(text string, i int) string {
+	text = Sign.ReplaceAllStringFunc(text, signWords.Replace)
 	text = currency.ReplaceAllStringFunc(text, func(s string) string { return fmt.Sprintf(" u%04x ", []rune(s)[0]) })
-	return plainName(milli.ReplaceAllString(text, "$1 milli $2$3"), i)
+	return PlainName(Milli.ReplaceAllString(text, "$1 milli $2$3"), i)
 }
 
 // sensorPath matches a name such as Line2.Zone3.Temp.
 var sensorPath = regexp.MustCompile(`^\pL[\pL\d_-]*(\.[\pL\d_-]+)+$`)
 
-// ownName returns the name of a new column for the field with the index i. It depends on no other field.
+// OwnName returns the name of a new column for the field with the index i. It depends on no other field.
 // The path of a sensor stays as it is, because a collector would keep it too.
-func ownName(text string, i int) string {
+func OwnName(text string, i int) string {
 	if sensorPath.MatchString(text) && len(text) <= sql.MaxName {
 		return text
 	}
-	return spelledName(text, i)
+	return SpelledName(text, i)
 }
 
-// freeName returns the first of name, name_2, name_3 and so on that is not taken.
-func freeName(name string, taken map[string]bool) string {
+// FreeName returns the first of name, name_2, name_3 and so on that is not taken.
+func FreeName(name string, taken map[string]bool) string {
 	free := name
 	for n := 2; taken[free]; n++ {
 		free = fmt.Sprint(name, "_", n)

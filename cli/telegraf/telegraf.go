@@ -1,4 +1,10 @@
-package collector
+// Package telegraf holds what differs between the releases of Telegraf. All of it concerns MQTT.
+//
+//	release        after an outage of the broker   retained messages                variables are replaced
+//	before 1.38    stalls until it is restarted    are stored once                  before the file is parsed
+//	1.38 to 1.40   reconnects                      are stored at each connection    in the parsed texts
+//	from 1.41      reconnects                      can be omitted                   in the parsed texts
+package telegraf
 
 import (
 	"errors"
@@ -7,13 +13,6 @@ import (
 	"strconv"
 	"strings"
 )
-
-// This file holds what differs between the releases of Telegraf. All of it concerns MQTT.
-//
-//	release        after an outage of the broker   retained messages                variables are replaced
-//	before 1.38    stalls until it is restarted    are stored once                  before the file is parsed
-//	1.38 to 1.40   reconnects                      are stored at each connection    in the parsed texts
-//	from 1.41      reconnects                      can be omitted                   in the parsed texts
 
 // A Version is the minor number of a release of Telegraf 1, such as 41 for 1.41.0. Zero means unknown.
 type Version int
@@ -26,8 +25,8 @@ const (
 	DefaultVersion = omitsRetained
 )
 
-// noMQTT is what a file without an input for MQTT announces instead of a Version.
-const noMQTT = "no"
+// NoMQTT is what a file without an input for MQTT announces instead of a Version.
+const NoMQTT = "no"
 
 var versionText = regexp.MustCompile(`^v?1\.([1-9]\d{1,2})(\.\d+\S*)?$`)
 
@@ -65,7 +64,7 @@ func (v Version) Range() string {
 // telegraf and mqtt_for of SHOW SENDERS. A file from before 0.9.0 does not say whether it reads MQTT, so it may.
 func NeedsRenewal(running, madeFor string) bool {
 	version, err := ParseVersion(running)
-	if err != nil || madeFor == noMQTT {
+	if err != nil || madeFor == NoMQTT {
 		return false
 	}
 	fileVersion, _ := ParseVersion(madeFor) // zero has the range of those older files
@@ -85,18 +84,27 @@ func (v Version) Literal(quoted string) string {
 	return strings.ReplaceAll(quoted, "$", lateDollar)
 }
 
-const restartFile = "/etc/systemd/system/telegraf.service.d/tnode.conf"
+// RenewDollars replaces the escapes of Literal that the release would ignore. Earlier releases understand both kinds.
+func (v Version) RenewDollars(text string) string {
+	if v.Stalls() {
+		return text
+	}
+	return strings.ReplaceAll(text, earlyDollar, lateDollar)
+}
+
+// RestartFile is the file that RestartAdvice creates.
+const RestartFile = "/etc/systemd/system/telegraf.service.d/tnode.conf"
 
 // RestartAdvice returns the remedy for a release that stalls, with prefix before each line. The interval is
 // shorter than the MAX_SILENCE of a new database.
 func (Version) RestartAdvice(prefix string) string {
 	return prefix + "Telegraf stalls after an outage of the broker until it is restarted. Let systemd do that regularly:\n" +
 		prefix + `  printf '[Service]\nRestart=always\nRuntimeMaxSec=10min\n' | ` +
-		`install -D -m 644 /dev/stdin ` + restartFile + ` && systemctl daemon-reload`
+		`install -D -m 644 /dev/stdin ` + RestartFile + ` && systemctl daemon-reload`
 }
 
-// advice returns what the user of a file for MQTT must know about the release.
-func (v Version) advice() string {
+// Advice returns what the user of a file for MQTT must know about the release.
+func (v Version) Advice() string {
 	text := fmt.Sprintf("This file needs Telegraf %s. For another release, use --telegraf-version.\n", v.Range())
 	switch {
 	case v.Stalls():

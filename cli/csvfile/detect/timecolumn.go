@@ -1,4 +1,4 @@
-package csvfile
+package detect
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
@@ -20,36 +22,36 @@ var (
 // selectTime sets h.time unless --time-column has. It takes the field that is named like the timestamp
 // of the table. Otherwise it takes the only field that looks like a time by its name or by its value in
 // sample, or the only date and time of day. columns starts with the timestamp.
-func (h *header) selectTime(columns []col.Column, sample []Field) error {
-	if len(h.time) > 0 {
+func (h *Header) selectTime(columns []col.Column, sample []scan.Field) error {
+	if len(h.Time) > 0 {
 		return nil
 	}
 	value := func(i int) string {
 		if i >= len(sample) {
 			return ""
 		}
-		return sample[i].trim().Text
+		return sample[i].Trim().Text
 	}
 	isClock := func(i int) bool { return timeOfDay.MatchString(value(i)) }
 	isDate := func(i int) bool { return wholeTime.MatchString(value(i)) && !strings.Contains(value(i), ":") }
 
 	var candidates, written []int
-	for _, i := range h.kept {
-		column := findColumn(columns, h.texts[i])
+	for _, i := range h.Kept {
+		column := FindColumn(columns, h.Texts[i])
 		if column < 0 {
-			column = findColumn(columns, h.names[i])
+			column = FindColumn(columns, h.Names[i])
 		}
 		if column == 0 && !isClock(i) {
-			candidates = slices.DeleteFunc(slices.Clone(h.kept), func(other int) bool { return h.texts[other] != h.texts[i] })
+			candidates = slices.DeleteFunc(slices.Clone(h.Kept), func(other int) bool { return h.Texts[other] != h.Texts[i] })
 			break
 		}
 
-		_, isWritten := scanDate(value(i))
+		_, isWritten := convert.ScanDate(value(i))
 		switch {
 		case column > 0:
-		case slices.Contains(timeNames, h.names[i]) || isClock(i) || dateStart.MatchString(value(i)):
+		case slices.Contains(timeNames, h.Names[i]) || isClock(i) || dateStart.MatchString(value(i)):
 			candidates = append(candidates, i)
-		case isWritten || timeWord.MatchString(h.texts[i]) && wholeTime.MatchString(value(i)):
+		case isWritten || timeWord.MatchString(h.Texts[i]) && wholeTime.MatchString(value(i)):
 			written = append(written, i)
 		}
 	}
@@ -65,34 +67,34 @@ func (h *header) selectTime(columns []col.Column, sample []Field) error {
 		return fmt.Errorf("column %q is missing: name the column with the time in --time-column; "+
 			"if no line names the columns, use --header", columns[0].Name)
 	case len(candidates) == 1:
-		h.time = candidates
+		h.Time = candidates
 	case len(candidates) == 2 && isSplit:
-		h.time = []int{candidates[date], candidates[clock]}
+		h.Time = []int{candidates[date], candidates[clock]}
 	case len(h.curves(candidates)) > 1:
 		return h.curveQuestion(candidates)
 	case isSplit:
 		return fmt.Errorf("several columns may hold the time: name a date and a time of day, as in --time-column %s,%s",
-			h.names[candidates[date]], h.names[candidates[clock]])
+			h.Names[candidates[date]], h.Names[candidates[clock]])
 	case len(dated) == 0:
 		return fmt.Errorf("%s and %s have only a time of day: name the column with the date too, as in --time-column DATE,%[1]s",
-			h.names[candidates[0]], h.names[candidates[1]])
+			h.Names[candidates[0]], h.Names[candidates[1]])
 	case len(dated) == 1:
 		return fmt.Errorf("several columns may hold the time: "+
 			"use --time-column %s if it has the whole time, or else --time-column %[1]s,%s",
-			h.names[dated[0]], h.names[candidates[clock]])
+			h.Names[dated[0]], h.Names[candidates[clock]])
 	default:
 		return fmt.Errorf("several columns may hold the time: use --time-column %s or --time-column %s",
-			h.names[dated[0]], h.names[dated[1]])
+			h.Names[dated[0]], h.Names[dated[1]])
 	}
-	h.kept = slices.DeleteFunc(h.kept, func(i int) bool { return slices.Contains(h.time, i) })
+	h.Kept = slices.DeleteFunc(h.Kept, func(i int) bool { return slices.Contains(h.Time, i) })
 	return nil
 }
 
 // curves divides the kept fields into groups, each with its own times and values. times are the fields that may hold a time.
-func (h *header) curves(times []int) (groups [][]int) {
-	isTime := func(i int) bool { return slices.Contains(times, h.kept[i]) }
-	startsWithTime := !isTime(len(h.kept) - 1) // otherwise the values precede their time
-	for i, field := range h.kept {
+func (h *Header) curves(times []int) (groups [][]int) {
+	isTime := func(i int) bool { return slices.Contains(times, h.Kept[i]) }
+	startsWithTime := !isTime(len(h.Kept) - 1) // otherwise the values precede their time
+	for i, field := range h.Kept {
 		startsGroup := i > 0 && isTime(i) == startsWithTime && isTime(i-1) != startsWithTime
 		if i == 0 || startsGroup {
 			groups = append(groups, nil)
@@ -108,14 +110,14 @@ func (h *header) curves(times []int) (groups [][]int) {
 }
 
 // curveQuestion returns the error for a file in which each group of values has its own time.
-func (h *header) curveQuestion(times []int) error {
+func (h *Header) curveQuestion(times []int) error {
 	var own, others []string
 	for n, group := range h.curves(times) {
 		for _, field := range group {
 			if n > 0 {
-				others = append(others, h.names[field])
+				others = append(others, h.Names[field])
 			} else if slices.Contains(times, field) {
-				own = append(own, h.names[field])
+				own = append(own, h.Names[field])
 			}
 		}
 	}
@@ -125,8 +127,8 @@ func (h *header) curveQuestion(times []int) error {
 }
 
 // checkNames returns an error if the header is a row of data, which would otherwise be lost.
-func (h *header) checkNames() error {
-	if text := h.texts[h.time[0]]; wholeTime.MatchString(text) || dateStart.MatchString(text) {
+func (h *Header) checkNames() error {
+	if text := h.Texts[h.Time[0]]; wholeTime.MatchString(text) || dateStart.MatchString(text) {
 		return fmt.Errorf("%.40q is not the name of a column: if the file has no header, supply one with --header", text)
 	}
 	return nil

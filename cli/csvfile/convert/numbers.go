@@ -1,4 +1,4 @@
-package csvfile
+package convert
 
 import (
 	"fmt"
@@ -12,20 +12,20 @@ import (
 
 // This file reads numbers as people write them.
 
-// notation classifies a text by what it shows about the decimal separator.
-type notation int
+// Notation classifies a text by what it shows about the decimal separator.
+type Notation int
 
 const (
-	notNumber    notation = iota
-	noSeparator           // 15, 1e3
-	spaced                // 1 315
-	point                 // 1.5
-	comma                 // 1,5
-	groupedPoint          // 1,315.5
-	groupedComma          // 1.315,5
-	unclearPoint          // 1.315
-	unclearComma          // 1,315
-	notations
+	NotNumber    Notation = iota
+	NoSeparator           // 15, 1e3
+	Spaced                // 1 315
+	Point                 // 1.5
+	Comma                 // 1,5
+	GroupedPoint          // 1,315.5
+	GroupedComma          // 1.315,5
+	UnclearPoint          // 1.315
+	UnclearComma          // 1,315
+	Notations
 )
 
 const groupSpaces = " '’\u00a0\u2009\u202f"
@@ -45,8 +45,8 @@ func groupedNumber(separators, decimal string) *regexp.Regexp {
 	return regexp.MustCompile(`^[+-]?[1-9]\d{0,2}(` + strings.Join(groups, "|") + `)([` + decimal + `]\d+)?$`)
 }
 
-// plainSign replaces a typographic minus at the start of s, and removes the spaces after a sign.
-func plainSign(s string) string {
+// PlainSign replaces a typographic minus at the start of s, and removes the spaces after a sign.
+func PlainSign(s string) string {
 	if rest, found := strings.CutPrefix(s, "−"); found {
 		s = "-" + rest
 	}
@@ -56,20 +56,21 @@ func plainSign(s string) string {
 	return s
 }
 
-func notationOf(s string) notation {
-	s = plainSign(s)
-	unsigned := withoutSign(s)
-	whole := leadingDigits(unsigned, 300) // more digits could overflow a DOUBLE
+// NotationOf returns the notation of s, which has no outer spaces.
+func NotationOf(s string) Notation {
+	s = PlainSign(s)
+	unsigned := WithoutSign(s)
+	whole := LeadingDigits(unsigned, 300) // more digits could overflow a DOUBLE
 	rest := unsigned[len(whole):]
 	switch {
 	case whole == "" && strings.IndexAny(rest, ".,") != 0:
-		return notNumber
+		return NotNumber
 	case rest == "":
-		return noSeparator
-	case (rest[0] == '.' || rest[0] == ',') && isDigits(rest[1:]):
-		n := point + notation(count(rest[0] == ','))
+		return NoSeparator
+	case (rest[0] == '.' || rest[0] == ',') && IsDigits(rest[1:]):
+		n := Point + Notation(count(rest[0] == ','))
 		if len(rest) == len(",315") && whole != "" && len(whole) <= 3 && whole[0] != '0' {
-			n += unclearPoint - point
+			n += UnclearPoint - Point
 		}
 		return n
 	}
@@ -81,23 +82,23 @@ func notationOf(s string) notation {
 	withPoint, withComma := groupsWithPoint.MatchString(s), groupsWithComma.MatchString(s) && !ipAddress.MatchString(s)
 	switch {
 	case withPoint && withComma:
-		return spaced
+		return Spaced
 	case withPoint:
-		return groupedPoint
+		return GroupedPoint
 	case withComma:
-		return groupedComma
+		return GroupedComma
 	case isFinite(false) && isFinite(true):
-		return noSeparator
+		return NoSeparator
 	case isFinite(false):
-		return point
+		return Point
 	case isFinite(true):
-		return comma
+		return Comma
 	}
-	return notNumber
+	return NotNumber
 }
 
-// ungroup removes valid thousands separators from s.
-func ungroup(s string, decimalComma bool) string {
+// Ungroup removes valid thousands separators from s.
+func Ungroup(s string, decimalComma bool) string {
 	groups, separators := groupsWithPoint, ","+groupSpaces
 	if decimalComma {
 		groups, separators = groupsWithComma, "."+groupSpaces

@@ -1,4 +1,4 @@
-package csvfile
+package convert
 
 import (
 	"errors"
@@ -19,7 +19,7 @@ var directives = map[byte]string{
 
 // CheckFormat returns an error unless format is a valid value of --time-format, or empty.
 func CheckFormat(format string) error {
-	if !(timeReader{format: format}).hasPattern() {
+	if !(TimeReader{Format: format}).HasPattern() {
 		return nil
 	}
 	return checkPattern(format)
@@ -59,8 +59,8 @@ type timeParts struct {
 	halfDay string // AM, PM or empty
 }
 
-// parsePattern returns s in ISO 8601, or false if s does not match. pattern must pass checkPattern.
-func parsePattern(pattern, s string) (iso string, ok bool) {
+// ParsePattern returns s in ISO 8601, or false if s does not match. pattern must pass checkPattern.
+func ParsePattern(pattern, s string) (iso string, ok bool) {
 	p := timeParts{minute: "0", second: "0", fraction: "0"}
 	hasFraction := strings.Contains(pattern, "%f")
 	followsDirective := false
@@ -103,7 +103,7 @@ func startsWithNumber(pattern string) bool {
 // scan consumes the text of one directive. If padded is set, a number must have all its digits.
 func (p *timeParts) scan(directive byte, s string, padded bool) (rest string, ok bool) {
 	number := func(part *string, minDigits, maxDigits int) (string, bool) {
-		*part = leadingDigits(s, maxDigits)
+		*part = LeadingDigits(s, maxDigits)
 		return s[len(*part):], len(*part) >= minDigits
 	}
 	minDigits := 1
@@ -132,7 +132,7 @@ func (p *timeParts) scan(directive byte, s string, padded bool) (rest string, ok
 		p.halfDay = strings.ToUpper(s[:min(len("AM"), len(s))])
 		return s[min(len("AM"), len(s)):], p.halfDay == "AM" || p.halfDay == "PM"
 	case 'z':
-		rest = strings.TrimLeft(s, "+-:ZUTC"+digits)
+		rest = strings.TrimLeft(s, "+-:ZUTC"+Digits)
 		p.offset = s[:len(s)-len(rest)]
 		return rest, p.offset != ""
 	}

@@ -1,9 +1,12 @@
-package csvfile
+package detect
 
 import (
 	"fmt"
 	"regexp"
 	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 )
 
 // This file decides whether the day or the month comes first, and tells periods from times with an offset.
@@ -11,33 +14,33 @@ import (
 // dateEvidence describes the times of a file's rows.
 type dateEvidence struct {
 	iso     int64
-	byOrder [monthFirst + 1]sample // by provenOrder
-	dotted  sample                 // ambiguous, but for the custom that dots follow the day
-	proven  [256]bool              // the separators of the dates that prove an order
-	unclear byte                   // the separator of byOrder[isoOnly]
+	byOrder [convert.MonthFirst + 1]Sample // by ProvenOrder
+	dotted  Sample                         // ambiguous, but for the custom that dots follow the day
+	proven  [256]bool                      // the separators of the dates that prove an order
+	unclear byte                           // the separator of byOrder[IsoOnly]
 }
 
 // dateForm is what one time shows about the dates of its file.
 type dateForm struct {
-	isDate    bool      // scanDate accepts it
-	separator byte      // as in writtenDate
-	order     dateOrder // its provenOrder
+	isDate    bool              // ScanDate accepts it
+	separator byte              // as in writtenDate
+	order     convert.DateOrder // its ProvenOrder
 }
 
 func formOf(text string) dateForm {
-	d, ok := scanDate(text)
-	return dateForm{isDate: ok, separator: d.separator, order: d.provenOrder()}
+	d, ok := convert.ScanDate(text)
+	return dateForm{isDate: ok, separator: d.Separator, order: d.ProvenOrder()}
 }
 
-func (e *dateEvidence) add(d dateForm, text string, line Line) {
+func (e *dateEvidence) add(d dateForm, text string, line scan.Line) {
 	order := d.order
 	switch {
-	case order == isoOnly && d.separator == '.':
+	case order == convert.IsoOnly && d.separator == '.':
 		e.dotted.add(text, line)
 		return
-	case order == isoOnly:
+	case order == convert.IsoOnly:
 		e.unclear = d.separator
-	case order != anyOrder:
+	case order != convert.AnyOrder:
 		e.proven[d.separator] = true
 	}
 	e.byOrder[order].add(text, line)
@@ -45,29 +48,30 @@ func (e *dateEvidence) add(d dateForm, text string, line Line) {
 
 // decide returns the order of the file's dates. With an error, the order is only good enough to read on. explain names
 // the formats that fit a time.
-func (e *dateEvidence) decide(explain func(text string) error) (dateOrder, error) {
-	days, months, unclear := e.byOrder[dayFirst], e.byOrder[monthFirst], e.byOrder[isoOnly]
+func (e *dateEvidence) decide(explain func(text string) error) (convert.DateOrder, error) {
+	days, months, unclear := e.byOrder[convert.DayFirst], e.byOrder[convert.MonthFirst], e.byOrder[convert.IsoOnly]
 	switch {
-	case days.count > 0 && months.count > 0:
-		return anyOrder, fmt.Errorf("line %v has the day first (%q), and line %v the month (%q): correct the file, or use --time-format",
-			days.line, days.text, months.line, months.text)
-	case months.count > 0 && e.dotted.count > 0 && !e.proven['.']:
+	case days.Count > 0 && months.Count > 0:
+		return convert.AnyOrder, fmt.Errorf("line %v has the day first (%q), and line %v the month (%q): "+
+			"correct the file, or use --time-format",
+			days.Line, days.Text, months.Line, months.Text)
+	case months.Count > 0 && e.dotted.Count > 0 && !e.proven['.']:
 		unclear = e.dotted
-	case unclear.count > 0 && !e.proven[e.unclear]:
-	case months.count > 0:
-		return monthFirst, nil
-	case days.count+e.dotted.count > 0:
-		return dayFirst, nil
-	case e.byOrder[anyOrder].count > 0:
-		return anyOrder, nil
+	case unclear.Count > 0 && !e.proven[e.unclear]:
+	case months.Count > 0:
+		return convert.MonthFirst, nil
+	case days.Count+e.dotted.Count > 0:
+		return convert.DayFirst, nil
+	case e.byOrder[convert.AnyOrder].Count > 0:
+		return convert.AnyOrder, nil
 	default:
-		return isoOnly, nil
+		return convert.IsoOnly, nil
 	}
 
-	if unclear.count < e.iso { // only those lines are rejected
-		return anyOrder, nil
+	if unclear.Count < e.iso { // only those lines are rejected
+		return convert.AnyOrder, nil
 	}
-	return anyOrder, fmt.Errorf("line %v: %w: %w", unclear.line, errDateOrder, explain(unclear.text))
+	return convert.AnyOrder, fmt.Errorf("line %v: %w: %w", unclear.Line, convert.ErrDateOrder, explain(unclear.Text))
 }
 
 // clockRange matches the end of 2026-03-14 08:00-08:15. That may be a period, or a time with an offset.
@@ -94,15 +98,15 @@ func periodOf(text string) (p period, ok bool) {
 
 // periodEvidence tells periods from times with an offset.
 type periodEvidence struct {
-	first   sample
+	first   Sample
 	bounds  period // of first
 	noZone  bool   // an end is the offset of no zone
 	moves   bool   // an end differs from the first
 	unequal bool   // a length differs from the first
 }
 
-func (e *periodEvidence) add(p period, text string, line Line) {
-	if e.first.count == 0 {
+func (e *periodEvidence) add(p period, text string, line scan.Line) {
+	if e.first.Count == 0 {
 		e.bounds = p
 	}
 	e.first.add(text, line)
@@ -117,5 +121,5 @@ func (e *periodEvidence) check() error {
 		return nil
 	}
 	return fmt.Errorf("line %v has %q, which seems to be a period: keep only its start or its end; "+
-		"if it ends with an offset, use --time-format with %%z", e.first.line, e.first.text)
+		"if it ends with an offset, use --time-format with %%z", e.first.Line, e.first.Text)
 }

@@ -1,4 +1,4 @@
-package csvfile
+package convert
 
 import (
 	"errors"
@@ -10,31 +10,33 @@ import (
 // This file reads dates as people write them, without --time-format. The year must have four digits.
 // Whether the day or the month comes first is decided once for the whole file.
 
-// dateOrder says which dates a file has besides ISO 8601.
-type dateOrder int
+// DateOrder says which dates a file has besides ISO 8601.
+type DateOrder int
 
 const (
-	isoOnly  dateOrder = iota
-	anyOrder           // only those that are the same date in both orders, such as 27 Aug 2026
-	dayFirst
-	monthFirst
+	IsoOnly  DateOrder = iota
+	AnyOrder           // only those that are the same date in both orders, such as 27 Aug 2026
+	DayFirst
+	MonthFirst
 )
 
-var errDateOrder = errors.New("no line shows whether the day or the month comes first")
+// ErrDateOrder means that a date needs a DateOrder which the reader lacks.
+var ErrDateOrder = errors.New("no line shows whether the day or the month comes first")
 
 // writtenDate is a time whose day and month may have to be swapped.
 type writtenDate struct {
 	timeParts
-	separator byte // between day and month, if both are numbers before the year; otherwise 0
+	Separator byte // between day and month, if both are numbers before the year; otherwise 0
 }
 
-const weekdayName = `(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)(?:(?:s|nes|rs|ur)?day)?,? +`
+// WeekdayName is a regular expression for the English name of a day before a date.
+const WeekdayName = `(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)(?:(?:s|nes|rs|ur)?day)?,? +`
 
-var weekday = regexp.MustCompile(`^` + weekdayName)
+var weekday = regexp.MustCompile(`^` + WeekdayName)
 
-// scanDate splits a time such as 14.03.2026 23:45, 2026/03/14, 27 Aug 2026 or Thursday, Aug 27, 2026 8:00 PM.
-func scanDate(s string) (d writtenDate, ok bool) {
-	if leadingDigits(s, 1) == "" {
+// ScanDate splits a time such as 14.03.2026 23:45, 2026/03/14, 27 Aug 2026 or Thursday, Aug 27, 2026 8:00 PM.
+func ScanDate(s string) (d writtenDate, ok bool) {
+	if LeadingDigits(s, 1) == "" {
 		s = s[len(weekday.FindString(s)):]
 	}
 
@@ -46,9 +48,9 @@ func scanDate(s string) (d writtenDate, ok bool) {
 			if rest == s {
 				return d, false
 			}
-			d.separator, s = s[0], rest
+			d.Separator, s = s[0], rest
 		}
-		parts[i] = leadingDigits(s, 4)
+		parts[i] = LeadingDigits(s, 4)
 		s = s[len(parts[i]):]
 		if parts[i] == "" {
 			s, ok = d.scanMonthName(s)
@@ -62,13 +64,13 @@ func scanDate(s string) (d writtenDate, ok bool) {
 	d.day, d.month, d.year = parts[0], parts[1], parts[2]
 	switch {
 	case len(parts[0]) == 4:
-		d.year, d.day, d.separator = d.day, d.year, 0
+		d.year, d.day, d.Separator = d.day, d.year, 0
 	case named == 0:
-		d.day, d.month, d.separator = d.month, d.day, 0
+		d.day, d.month, d.Separator = d.month, d.day, 0
 	case named == 1:
-		d.separator = 0
+		d.Separator = 0
 	}
-	isNumber := d.separator == ' ' || d.separator == ','
+	isNumber := d.Separator == ' ' || d.Separator == ','
 	return d, len(d.year) == 4 && len(d.day) <= 2 && len(d.month) <= 2 && !isNumber && d.scanClock(s)
 }
 
@@ -98,41 +100,41 @@ func (p *timeParts) scanClock(s string) (ok bool) {
 	}
 	clock = strings.Replace(clock, "GMT", "UTC", 1)
 	p.offset = clock // convertISO checks it
-	return ok && p.minute != "" && strings.Trim(clock, "+-:ZUTC"+digits) == ""
+	return ok && p.minute != "" && strings.Trim(clock, "+-:ZUTC"+Digits) == ""
 }
 
-// provenOrder returns the only order in which d can be a date. It returns anyOrder if the order does
-// not matter, and isoOnly if d is two different dates.
-func (d writtenDate) provenOrder() dateOrder {
+// ProvenOrder returns the only order in which d can be a date. It returns AnyOrder if the order does
+// not matter, and IsoOnly if d is two different dates.
+func (d writtenDate) ProvenOrder() DateOrder {
 	first, _ := strconv.Atoi(d.day) // both have one or two digits
 	second, _ := strconv.Atoi(d.month)
 	switch {
-	case d.separator == 0, first == second, min(first, second) > 12, min(first, second) == 0, max(first, second) > 31:
-		return anyOrder
+	case d.Separator == 0, first == second, min(first, second) > 12, min(first, second) == 0, max(first, second) > 31:
+		return AnyOrder
 	case first > 12:
-		return dayFirst
+		return DayFirst
 	case second > 12:
-		return monthFirst
+		return MonthFirst
 	}
-	return isoOnly
+	return IsoOnly
 }
 
 // convertWritten converts a time that is not in ISO 8601.
-func (t timeReader) convertWritten(s string) (timestamp, error) {
-	d, ok := scanDate(s)
+func (t TimeReader) convertWritten(s string) (Timestamp, error) {
+	d, ok := ScanDate(s)
 	switch {
 	case !ok:
-		return timestamp{}, errNotTime
-	case t.order == anyOrder && d.provenOrder() != anyOrder:
-		return timestamp{}, errDateOrder
-	case t.order == monthFirst && d.separator != 0:
+		return Timestamp{}, ErrNotTime
+	case t.Order == AnyOrder && d.ProvenOrder() != AnyOrder:
+		return Timestamp{}, ErrDateOrder
+	case t.Order == MonthFirst && d.Separator != 0:
 		d.day, d.month = d.month, d.day
 	}
 	iso, ok := d.iso()
 	if !ok {
-		return timestamp{}, errNotTime
+		return Timestamp{}, ErrNotTime
 	}
 	ts, err := t.convertISO(iso)
-	ts.written = true
+	ts.Written = true
 	return ts, err
 }

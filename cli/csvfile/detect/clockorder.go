@@ -1,4 +1,4 @@
-package csvfile
+package detect
 
 import (
 	"time"
@@ -21,8 +21,8 @@ const changeMargin = 3 * time.Hour
 // A clockChange is an instant at which the clocks go back. Its fields are in the precision of the database.
 type clockChange struct{ At, Shift int64 }
 
-// changeNear returns the change of zone whose order a row at ts helps to show, or false if there is none.
-func changeNear(ts int64, zone *time.Location, p col.Precision) (clockChange, bool) {
+// ChangeNear returns the change of zone whose order a row at ts helps to show, or false if there is none.
+func ChangeNear(ts int64, zone *time.Location, p col.Precision) (clockChange, bool) {
 	at := p.Time(ts).In(zone)
 	early := at.Add(-changeMargin)
 	_, before := early.Zone()
@@ -35,8 +35,8 @@ func changeNear(ts int64, zone *time.Location, p col.Precision) (clockChange, bo
 	return clockChange{At: p.Of(change), Shift: int64(shift) * int64(time.Second/p.Unit())}, true
 }
 
-// A clockOrder describes the order of one table's rows near one clockChange. The zero value has no rows.
-type clockOrder struct {
+// A ClockOrder describes the order of one table's rows near one clockChange. The zero value has no rows.
+type ClockOrder struct {
 	lastTime      int64
 	started       bool
 	lastRepeated  bool
@@ -59,7 +59,7 @@ func (s steps) fitOneTurn() bool {
 }
 
 // Add appends a row. Row numbers must be positive and ascend. For a repeated time, ts is the earlier instant.
-func (o *clockOrder) Add(c clockChange, row, ts int64, repeated bool) {
+func (o *ClockOrder) Add(c clockChange, row, ts int64, repeated bool) {
 	if o.started {
 		if (ts-o.lastTime)%c.Shift != 0 {
 			o.irregular = true
@@ -80,14 +80,14 @@ func (o *clockOrder) Add(c clockChange, row, ts int64, repeated bool) {
 
 // IsLater reports whether a row with a repeated time means the later instant. known is false if the order
 // does not show where the clocks went back.
-func (o *clockOrder) IsLater(row int64) (later, known bool) {
+func (o *ClockOrder) IsLater(row int64) (later, known bool) {
 	turn, ascending := o.turn()
 	afterTurn := row >= turn
 	return afterTurn == ascending, turn != 0
 }
 
 // turn returns the first row after the turn, or zero if the order does not show it.
-func (o *clockOrder) turn() (row int64, ascending bool) {
+func (o *ClockOrder) turn() (row int64, ascending bool) {
 	ascending = o.down.fitOneTurn()
 	descending := o.up.fitOneTurn()
 	hourly := !o.irregular && o.tie.count == 1 // the turn is a step of zero

@@ -1,4 +1,4 @@
-package csvfile
+package detect
 
 import (
 	"cmp"
@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
+	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
@@ -36,7 +38,7 @@ type deviceEvidence struct {
 
 type sampledRow struct {
 	time   int64
-	fields []Field
+	fields []scan.Field
 }
 
 func (r sampledRow) clone() sampledRow { return sampledRow{r.time, slices.Clone(r.fields)} }
@@ -44,11 +46,11 @@ func (r sampledRow) clone() sampledRow { return sampledRow{r.time, slices.Clone(
 // A span is the range of the times of some rows.
 type span struct {
 	first, last int64
-	file        *fileHeader
+	file        *FileHeader
 }
 
-// add adds a valid row of file. Its time must be certain.
-func (e *deviceEvidence) add(file *fileHeader, time int64, fields []Field) {
+// Add adds a valid row of file. Its time must be certain.
+func (e *deviceEvidence) Add(file *FileHeader, time int64, fields []scan.Field) {
 	if len(e.spans) == 0 || e.spans[len(e.spans)-1].file != file {
 		e.spans = append(e.spans, span{time, time, file})
 	}
@@ -90,10 +92,10 @@ func groupBy(rows []sampledRow, field int) (groups [][]sampledRow, hasWords bool
 		if field >= len(r.fields) {
 			return nil, false
 		}
-		name := r.fields[field].trim().Text
+		name := r.fields[field].Trim().Text
 		if _, found := indexes[name]; !found {
 			isNumber := wholeNumber.MatchString(name)
-			if name == "" || !isNumber && (notationOf(name) != notNumber || wholeTime.MatchString(name)) {
+			if name == "" || !isNumber && (convert.NotationOf(name) != convert.NotNumber || wholeTime.MatchString(name)) {
 				return nil, false
 			}
 			indexes[name], groups = len(groups), append(groups, nil)
@@ -104,8 +106,8 @@ func groupBy(rows []sampledRow, field int) (groups [][]sampledRow, hasWords bool
 	return groups, hasWords
 }
 
-// findDeviceColumn returns the first of candidates that identifies devices, or -1. numeric lists the fields with numbers.
-func (e *deviceEvidence) findDeviceColumn(candidates, numeric []int, cells *cellReader) int {
+// FindDeviceColumn returns the first of candidates that identifies devices, or -1. numeric lists the fields with numbers.
+func (e *deviceEvidence) FindDeviceColumn(candidates, numeric []int, cells *convert.CellReader) int {
 	rows := e.sampled()
 	for _, field := range candidates {
 		groups, _ := groupBy(rows, field)
@@ -175,10 +177,10 @@ func ordersTime(rows []sampledRow, groups [][]sampledRow) bool {
 }
 
 // ordersCounter reports whether a field moves in one direction in all groups, like the total of a meter, but not in rows.
-func ordersCounter(rows []sampledRow, groups [][]sampledRow, field int, cells *cellReader) bool {
+func ordersCounter(rows []sampledRow, groups [][]sampledRow, field int, cells *convert.CellReader) bool {
 	column := col.Column{Type: col.TypeDouble}
 	value := func(r sampledRow) float64 {
-		v, err := cells.value(&notes{}, r.fields[field], &column)
+		v, err := cells.Value(&convert.Notes{}, r.fields[field], &column)
 		if err != nil || v.IsNull() {
 			return math.NaN() // it neither rises nor falls
 		}
@@ -202,8 +204,8 @@ func steadyShare(rows []sampledRow) float64 {
 	return float64(steady) / float64(len(steps))
 }
 
-// findSeparator returns the one of candidates with the fewest values that tells apart all sampled rows with equal times, or -1.
-func (e *deviceEvidence) findSeparator(candidates []int) int {
+// FindSeparator returns the one of candidates with the fewest values that tells apart all sampled rows with equal times, or -1.
+func (e *deviceEvidence) FindSeparator(candidates []int) int {
 	rows := e.sampled()
 	hasEqualTimes := func(group []sampledRow) bool {
 		times := map[int64]bool{}
@@ -227,20 +229,21 @@ func (e *deviceEvidence) findSeparator(candidates []int) int {
 	return best
 }
 
-// checkFiles returns a question if two files with the same columns cover the same period.
-func (e *deviceEvidence) checkFiles() error {
+// CheckFiles returns a question if two files with the same columns cover the same period.
+func (e *deviceEvidence) CheckFiles() error {
 	byColumns := map[string][]span{}
 	for _, s := range e.spans {
-		columns := fmt.Sprint(slices.Sorted(slices.Values(s.file.places)))
+		columns := fmt.Sprint(slices.Sorted(slices.Values(s.file.Places)))
 		byColumns[columns] = append(byColumns[columns], s)
 	}
 	for _, columns := range slices.Sorted(maps.Keys(byColumns)) {
 		if a, b, found := findOverlap(byColumns[columns]); found {
 			return fmt.Errorf("%s and %s cover the same period with different rows: %s; if they have one device, use --tags ''",
-				a.file.file.Name, b.file.file.Name, fileAdvice)
+				a.file.file.Name, b.file.file.Name, FileAdvice)
 		}
 	}
 	return nil
 }
 
-const fileAdvice = "if each file has its own device, import each with its tag, such as --set meter=hall"
+// FileAdvice is the remedy for files that have different rows for one period.
+const FileAdvice = "if each file has its own device, import each with its tag, such as --set meter=hall"

@@ -1,4 +1,4 @@
-package csvfile
+package convert
 
 import (
 	"cmp"
@@ -17,8 +17,8 @@ import (
 // This file converts the times of a file to timestamps. Without --time-format, it accepts only text
 // that has one plausible meaning. For other text, the error lists the formats that would fit.
 
-// units holds the values of --time-format that mean Unix time.
-var units = map[string]time.Duration{"s": time.Second, "ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond}
+// Units holds the values of --time-format that mean Unix time.
+var Units = map[string]time.Duration{"s": time.Second, "ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond}
 
 // A number needs no --time-format if it lies between firstPlausible and a year from now, in the default
 // unit. Within that range, the number of digits rules out every other unit, and dates such as
@@ -26,11 +26,11 @@ var units = map[string]time.Duration{"s": time.Second, "ms": time.Millisecond, "
 var firstPlausible = time.Unix(1e9, 0) // 2001-09-09
 
 var (
-	errNotTime  = errors.New("not a time")
-	errSwapped  = errors.New("day and month seem to be swapped")
+	ErrNotTime  = errors.New("not a time")
+	ErrSwapped  = errors.New("day and month seem to be swapped")
 	errRange    = errors.New("the time is outside the range of the database: check --time-format")
-	errSkipped  = errors.New("the time zone skips this time")
-	errRepeated = errors.New("the time zone repeats this time, and the order of the lines does not tell which is meant")
+	ErrSkipped  = errors.New("the time zone skips this time")
+	ErrRepeated = errors.New("the time zone repeats this time, and the order of the lines does not tell which is meant")
 )
 
 // ParseZone parses the value of --timezone: a name such as Europe/Berlin, or an offset such as +01:00.
@@ -42,155 +42,156 @@ func ParseZone(s string) (*time.Location, error) {
 	return timezone.Load(s)
 }
 
-// timestamp is a time in the precision of the database.
-type timestamp struct {
-	ticks     int64
+// Timestamp is a time in the precision of the database.
+type Timestamp struct {
+	Ticks     int64
 	truncated bool // the text was more precise
-	local     bool // the text had no offset
-	shifted   bool // the text would be another moment in timeReader.rival
-	written   bool // the text was read by convertWritten
+	Local     bool // the text had no offset
+	shifted   bool // the text would be another moment in TimeReader.rival
+	Written   bool // the text was read by convertWritten
 }
 
-// timeReader converts times. All its fields except format, order, rival and allowUnlikely are required.
-type timeReader struct {
-	format      string    // empty, a key of units, or a pattern
-	order       dateOrder // if format is empty
-	zone        *time.Location
-	precision   col.Precision
-	defaultUnit time.Duration // of a number, if format is empty
-	now         time.Time
-	rival       *time.Location // another zone that the times may have, if any
+// TimeReader converts times. All its fields except format, order, rival and AllowUnlikely are required.
+type TimeReader struct {
+	Format      string    // empty, a key of units, or a pattern
+	Order       DateOrder // if format is empty
+	Zone        *time.Location
+	Precision   col.Precision
+	DefaultUnit time.Duration // of a number, if format is empty
+	Now         time.Time
+	Rival       *time.Location // another zone that the times may have, if any
 
-	allowUnlikely bool // skip checkUnit
+	AllowUnlikely bool // skip checkUnit
 }
 
-func (t timeReader) hasPattern() bool { return t.format != "" && units[t.format] == 0 }
+// HasPattern reports whether t.Format is a pattern, and not a unit.
+func (t TimeReader) HasPattern() bool { return t.Format != "" && Units[t.Format] == 0 }
 
-// isPlausible reports whether a number that gives the time at needs no --time-format.
-func (t timeReader) isPlausible(at time.Time) bool {
-	return !at.Before(firstPlausible) && !at.After(t.now.AddDate(1, 0, 0))
+// IsPlausible reports whether a number that gives the time at needs no --time-format.
+func (t TimeReader) IsPlausible(at time.Time) bool {
+	return !at.Before(firstPlausible) && !at.After(t.Now.AddDate(1, 0, 0))
 }
 
-// read converts the time of a row. s has no outer spaces. With errRepeated, it returns the earlier instant.
-func (t timeReader) read(s string) (timestamp, error) {
-	ts, err := t.convert(s)
-	if errors.Is(err, errNotTime) || errors.Is(err, errDateOrder) {
-		return ts, formatError{t, s}
+// Read converts the time of a row. s has no outer spaces. With ErrRepeated, it returns the earlier instant.
+func (t TimeReader) Read(s string) (Timestamp, error) {
+	ts, err := t.Convert(s)
+	if errors.Is(err, ErrNotTime) || errors.Is(err, ErrDateOrder) {
+		return ts, FormatError{t, s}
 	}
-	if err == nil && units[t.format] != 0 && !t.allowUnlikely {
-		err = t.checkUnit(s, t.precision.Time(ts.ticks))
+	if err == nil && Units[t.Format] != 0 && !t.AllowUnlikely {
+		err = t.checkUnit(s, t.Precision.Time(ts.Ticks))
 	}
 	return ts, err
 }
 
-// formatError is the result of explain. That is slow, so it runs only for the errors that are reported.
-type formatError struct {
-	times timeReader
+// FormatError is the result of explain. That is slow, so it runs only for the errors that are reported.
+type FormatError struct {
+	times TimeReader
 	text  string
 }
 
-func (e formatError) Error() string { return e.times.explain(e.text).Error() }
+func (e FormatError) Error() string { return e.times.Explain(e.text).Error() }
 
-func (e formatError) Is(target error) bool {
-	return target == errSwapped && e.times.swappedFormat(e.text) != ""
+func (e FormatError) Is(target error) bool {
+	return target == ErrSwapped && e.times.swappedFormat(e.text) != ""
 }
 
 // checkUnit returns an error if the unit of --time-format makes the number s the unlikely time at, while
 // another format makes it a likely one. Seconds that are read as milliseconds lie in January 1970.
-func (t timeReader) checkUnit(s string, at time.Time) error {
-	if t.isLikely(at) || !isDecimal(s) {
+func (t TimeReader) checkUnit(s string, at time.Time) error {
+	if t.isLikely(at) || !IsDecimal(s) {
 		return nil
 	}
-	formats := t.fittingFormats(s)
+	formats := t.FittingFormats(s)
 	if len(formats) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%.40q as '%s' is %s: use --time-format %s, or confirm it with --allow-unlikely-times",
-		s, t.format, at.Format(longDate), describeFormats(formats))
+		s, t.Format, at.Format(longDate), describeFormats(formats))
 }
 
 // readValue converts a value of any other TIMESTAMP column. It also accepts all that Export writes.
-func (t timeReader) readValue(s string) (timestamp, error) {
-	ts, err := t.read(s)
+func (t TimeReader) readValue(s string) (Timestamp, error) {
+	ts, err := t.Read(s)
 	if err == nil {
 		return ts, nil
 	}
-	if !isDecimal(s) {
+	if !IsDecimal(s) {
 		if ts, isoErr := t.convertISO(s); isoErr == nil {
 			return ts, nil
 		}
 		return ts, err
 	}
 	ticks, numberErr := strconv.ParseInt(s, 10, 64)
-	isExtreme := numberErr == nil && !hasFourDigitYear(t.precision.Time(ticks))
+	isExtreme := numberErr == nil && !hasFourDigitYear(t.Precision.Time(ticks))
 	switch {
-	case isExtreme && t.format == t.precision.String():
-	case isExtreme && t.format == "" && len(t.fittingFormats(s)) == 0:
+	case isExtreme && t.Format == t.Precision.String():
+	case isExtreme && t.Format == "" && len(t.FittingFormats(s)) == 0:
 	default:
 		return ts, err
 	}
-	return timestamp{ticks: ticks}, nil
+	return Timestamp{Ticks: ticks}, nil
 }
 
 func hasFourDigitYear(at time.Time) bool { return at.Year() >= 0 && at.Year() <= 9999 }
 
-// convert is read without the cost of an explanation: it returns errNotTime if s has another format.
-func (t timeReader) convert(s string) (timestamp, error) {
-	if t.hasPattern() {
-		iso, ok := parsePattern(t.format, s)
+// Convert is read without the cost of an explanation: it returns ErrNotTime if s has another format.
+func (t TimeReader) Convert(s string) (Timestamp, error) {
+	if t.HasPattern() {
+		iso, ok := ParsePattern(t.Format, s)
 		if !ok {
-			return timestamp{}, errNotTime
+			return Timestamp{}, ErrNotTime
 		}
 		return t.convertISO(iso)
 	}
-	if !isDecimal(s) {
+	if !IsDecimal(s) {
 		ts, err := t.convertISO(s)
-		if t.order != isoOnly && errors.Is(err, errNotTime) {
+		if t.Order != IsoOnly && errors.Is(err, ErrNotTime) {
 			return t.convertWritten(s)
 		}
 		return ts, err
 	}
-	if unit := units[t.format]; unit != 0 {
+	if unit := Units[t.Format]; unit != 0 {
 		at, ok := parseUnixTime(s, unit)
 		if !ok {
-			return timestamp{}, errRange
+			return Timestamp{}, errRange
 		}
 		return t.timestampOf(at)
 	}
-	at, ok := parseUnixTime(s, t.defaultUnit)
-	if !ok || !t.isPlausible(at) {
-		return timestamp{}, errNotTime
+	at, ok := parseUnixTime(s, t.DefaultUnit)
+	if !ok || !t.IsPlausible(at) {
+		return Timestamp{}, ErrNotTime
 	}
 	return t.timestampOf(at)
 }
 
 // convertISO converts the forms of ISO 8601 that SQL accepts, and 24:00. s must not be a number.
-func (t timeReader) convertISO(s string) (timestamp, error) {
+func (t TimeReader) convertISO(s string) (Timestamp, error) {
 	dateBytes := 0
 	for dateBytes < len(s) && (s[dateBytes] == '-' || s[dateBytes] >= '0' && s[dateBytes] <= '9') {
 		dateBytes++
 	}
-	if len(leadingDigits(s, 4)) < 4 {
-		return timestamp{}, errNotTime
+	if len(LeadingDigits(s, 4)) < 4 {
+		return Timestamp{}, ErrNotTime
 	}
 	local := !strings.ContainsAny(s[dateBytes:], "Z+-zU")
-	parse := parseTime
-	if local && t.zone != time.UTC {
+	parse := ParseTime
+	if local && t.Zone != time.UTC {
 		parse = parseLocal
 	}
-	at, zoneErr := parse(s, t.zone)
-	if zoneErr != nil && !errors.Is(zoneErr, errSkipped) && !errors.Is(zoneErr, errRepeated) {
+	at, zoneErr := parse(s, t.Zone)
+	if zoneErr != nil && !errors.Is(zoneErr, ErrSkipped) && !errors.Is(zoneErr, ErrRepeated) {
 		if next, ok := nextMidnight(s[:dateBytes], s[dateBytes:]); ok {
 			return t.convertISO(next)
 		}
-		return timestamp{}, errNotTime
+		return Timestamp{}, ErrNotTime
 	}
 
 	ts, err := t.timestampOf(at)
-	ts.local = local
-	if local && t.rival != nil {
-		_, own := at.In(t.zone).Zone()
-		_, other := at.In(t.rival).Zone()
+	ts.Local = local
+	if local && t.Rival != nil {
+		_, own := at.In(t.Zone).Zone()
+		_, other := at.In(t.Rival).Zone()
 		ts.shifted = own != other
 	}
 	return ts, cmp.Or(err, zoneErr)
@@ -208,17 +209,17 @@ func nextMidnight(date, clock string) (string, bool) {
 	return day.AddDate(0, 0, 1).Format(time.DateTime) + match[1], true
 }
 
-func (t timeReader) timestampOf(at time.Time) (timestamp, error) {
-	ticks := t.precision.Of(at)
-	lost := at.Sub(t.precision.Time(ticks))
-	if lost.Abs() >= t.precision.Unit() { // ticks has overflowed
-		return timestamp{}, errRange
+func (t TimeReader) timestampOf(at time.Time) (Timestamp, error) {
+	ticks := t.Precision.Of(at)
+	lost := at.Sub(t.Precision.Time(ticks))
+	if lost.Abs() >= t.Precision.Unit() { // ticks has overflowed
+		return Timestamp{}, errRange
 	}
-	return timestamp{ticks: ticks, truncated: lost != 0}, nil
+	return Timestamp{Ticks: ticks, truncated: lost != 0}, nil
 }
 
-// parseTime parses s in the finest precision that can hold it, and returns a time in UTC.
-func parseTime(s string, zone *time.Location) (time.Time, error) {
+// ParseTime parses s in the finest precision that can hold it, and returns a time in UTC.
+func ParseTime(s string, zone *time.Location) (time.Time, error) {
 	if ts, err := calendar.ParseTime(s, zone, col.Nanosecond); err == nil {
 		return col.Nanosecond.Time(ts), nil
 	}
@@ -227,7 +228,7 @@ func parseTime(s string, zone *time.Location) (time.Time, error) {
 }
 
 // parseLocal parses the local time s. It returns an error unless s names exactly one instant in
-// the zone, and with errRepeated the earlier of the two.
+// the zone, and with ErrRepeated the earlier of the two.
 func parseLocal(s string, zone *time.Location) (time.Time, error) {
 	stamp, err := calendar.ParseStamp(s, zone, col.Microsecond)
 	t := col.Microsecond.Time(stamp.Time).Add(time.Duration(stamp.CutNanos))
@@ -238,16 +239,17 @@ func parseLocal(s string, zone *time.Location) (time.Time, error) {
 	before, after := t.Add(-24*time.Hour).In(zone).Format("-07:00"), t.Add(24*time.Hour).In(zone).Format("-07:00")
 	if stamp.ShiftSeconds < 0 {
 		return t, fmt.Errorf("%w: if the source ignores daylight saving time, use a fixed offset, such as --timezone %s",
-			errSkipped, before)
+			ErrSkipped, before)
 	}
 	return t, fmt.Errorf("%w: add its offset, or import the line with --timezone %s for the first time, or --timezone %s for the second",
-		errRepeated, before, after)
+		ErrRepeated, before, after)
 }
 
-const digits = "0123456789"
+// Digits lists the decimal digits of ASCII.
+const Digits = "0123456789"
 
-// leadingDigits returns the digits at the start of s, but at most limit.
-func leadingDigits(s string, limit int) string {
+// LeadingDigits returns the digits at the start of s, but at most limit.
+func LeadingDigits(s string, limit int) string {
 	n := 0
 	for n < min(limit, len(s)) && s[n] >= '0' && s[n] <= '9' {
 		n++
@@ -255,9 +257,11 @@ func leadingDigits(s string, limit int) string {
 	return s[:n]
 }
 
-func isDigits(s string) bool { return s != "" && leadingDigits(s, len(s)) == s }
+// IsDigits reports whether s consists of one or more Digits.
+func IsDigits(s string) bool { return s != "" && LeadingDigits(s, len(s)) == s }
 
-func withoutSign(s string) string {
+// WithoutSign removes a leading + or -.
+func WithoutSign(s string) string {
 	if strings.HasPrefix(s, "-") || strings.HasPrefix(s, "+") {
 		return s[1:]
 	}
@@ -272,14 +276,14 @@ func cutFraction(s string) (whole, fraction string, found bool) {
 	return s, "", false
 }
 
-// isDecimal reports whether s is a number without an exponent.
-func isDecimal(s string) bool {
-	s = withoutSign(s)
-	n := len(leadingDigits(s, len(s)))
-	return n > 0 && (n == len(s) || (s[n] == '.' || s[n] == ',') && isDigits(s[n+1:]))
+// IsDecimal reports whether s is a number without an exponent.
+func IsDecimal(s string) bool {
+	s = WithoutSign(s)
+	n := len(LeadingDigits(s, len(s)))
+	return n > 0 && (n == len(s) || (s[n] == '.' || s[n] == ',') && IsDigits(s[n+1:]))
 }
 
-// parseUnixTime converts s, for which isDecimal holds, without rounding it to a float. It returns false
+// parseUnixTime converts s, for which IsDecimal holds, without rounding it to a float. It returns false
 // if the year does not have four digits.
 func parseUnixTime(s string, unit time.Duration) (time.Time, bool) {
 	const maxSeconds = 1e12 // beyond the year 9999, and far from an overflow

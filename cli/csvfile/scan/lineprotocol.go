@@ -1,4 +1,4 @@
-package csvfile
+package scan
 
 import (
 	"regexp"
@@ -9,12 +9,12 @@ import (
 
 // This file splits line protocol into records. One point may span several lines.
 
-// splitLine is the splitFunc of line protocol. A record has no fields.
-func splitLine(_ []Field, data string) (_ []Field, n int, err error) {
-	line, rest := cutLine(data)
+// SplitLine is the splitFunc of line protocol. A record has no fields.
+func SplitLine(_ []Field, data string) (_ []Field, n int, err error) {
+	line, rest := CutLine(data)
 	n = len(data) - len(rest)
 	endsWithCR := strings.HasSuffix(data[:n], "\r")
-	if !endsWithCR && !strings.Contains(line, `"`) || isRemark(line) {
+	if !endsWithCR && !strings.Contains(line, `"`) || IsRemark(line) {
 		return nil, n, nil
 	}
 	if _, _, err = influx.ParsePoint([]byte(line)); err == nil {
@@ -51,7 +51,7 @@ func endOfStrings(data string, end int) int {
 		if closed == "" {
 			return len(data)
 		}
-		tail, rest := cutLine(data[end+len(closed):])
+		tail, rest := CutLine(data[end+len(closed):])
 		end = len(data) - len(rest)
 		if !strings.HasPrefix(tail, ",") || !openString.MatchString(tail) {
 			return end
@@ -71,8 +71,8 @@ func endOfCRLine(data string, end int) int {
 	return end
 }
 
-// isRemark reports whether line is empty, a comment, or a statement at the start of an export.
-func isRemark(line string) bool {
+// IsRemark reports whether line is empty, a comment, or a statement at the start of an export.
+func IsRemark(line string) bool {
 	line = strings.TrimSpace(line)
 	return line == "" || line[0] == '#' || strings.HasPrefix(line, "CREATE DATABASE ")
 }
