@@ -197,7 +197,7 @@ powercut: ## cut the power of a real file system under the log, the stores and t
 .PHONY: blackouts
 blackouts: export TEST_BIN := $(CURDIR)/bin
 blackouts: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
-blackouts: build ## power cuts of the README's site: CUTS=5 for each of DISKS=honest|lying, SITES=1 side by side (root, Debian, FUSE)
+blackouts: build ## power cuts of the README's site: CUTS=5 for each of DISKS=honest|lying|reverted, SITES=1 side by side (root, Debian, FUSE)
 	$(AS_ROOT) packaging/test-image && rm -rf bin/packages/blackouts && \
 	COMPRESSION=gzip packaging/build bin/packages/blackouts deb $$(dpkg --print-architecture) && \
 	$(GOTEST) -count=1 -v -timeout 0 ./test/packages -rig -run 'TestBlackouts/$(DISKS)' -cuts $(or $(CUTS),5) -sites $(or $(SITES),1) -parallel $(or $(SITES),1)

@@ -129,7 +129,7 @@ func TestHeaderAndTimes(t *testing.T) {
 		{files(",4711\nTime,kWh\n@08:00,1.5"), Options{}, "may name the columns"},
 		{files(units), Options{SkipLinesGiven: true}, "ok: inlet_flow DOUBLE"},
 		{files("Meter,A12\nTime,kWh\n@08:00,1.5"), Options{}, "ok: kwh DOUBLE"},
-		{files("Time,P,n\n,kW,pieces\n@08:00,1.5,1"), Options{}, "ok: Assuming 1 line of units."},
+		{files("Time,kW,n\n,kW,pieces\n@08:00,1.5,1"), Options{}, "ok: Assuming 1 line of units."},
 		{files("TOA5,st,CR1000,12,os\nTIMESTAMP,RECORD,V\nTS,RN,Volts\n,,Min\n@08:00,1,NAN\n@08:01,2,12"), Options{}, "ok: 2 lines of units"},
 		{files("Time,P\nyesterday,1\n@08:00,1.5"), Options{}, "1 line would be rejected"},
 		{files("Time,Note\nyesterday,a\n@08:00,b"), Options{}, "1 line would be rejected"},

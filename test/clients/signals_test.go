@@ -36,9 +36,10 @@ func (p pair) subscriber(release, file string, broker *programs.Process, topic, 
 	return agent
 }
 
-// tnode runs a command as root, and returns its exit code and output.
+// tnode runs a command as root, and returns its exit code and its output on one line.
 func (p pair) tnode(args ...string) (int, string) {
-	return programs.Run(p.T, "", "tnode", append(args, "-c", p.Hosts[0].Conf)...)
+	code, out := programs.Run(p.T, "", "tnode", append(args, "-c", p.Hosts[0].Conf)...)
+	return code, strings.Join(strings.Fields(out), " ")
 }
 
 // History and live rows make one series, and the processors do not acknowledge a message before it is written.
@@ -113,7 +114,7 @@ func TestRetainedMessageIsStoredOnce(t *testing.T) {
 	expect(1, "--telegraf-version", "collector", "renew", file)
 	agent := start("telegraf137")
 	expect(1, "upgrade Telegraf first", "collector", "renew", file, "--telegraf-version", "1.41")
-	expect(0, "is up to date", "collector", "renew", file)
+	expect(0, "needs Telegraf 1.37 or earlier", "collector", "renew", file)
 	agent.Stop()
 
 	agent = start("telegraf")

@@ -37,6 +37,31 @@ func TestBlackouts(t *testing.T) {
 	}
 	t.Run("honest", func(t *testing.T) { runBlackouts(t, honestPlan) })
 	t.Run("lying", func(t *testing.T) { runBlackouts(t, lyingPlan) })
+	t.Run("reverted", func(t *testing.T) { newSite(t).revertHost() })
+}
+
+// revertHost restores the data directory of a host from an earlier copy, as from the snapshot of a virtual machine.
+// The host must replace itself under load, without a person.
+func (s *site) revertHost() {
+	const dir = "/var/lib/tnode"
+	stopWriting := s.startWriting()
+	defer stopWriting()
+	s.awaitNewRow()
+	s.sh(rig.B, "systemctl stop tnoded && cp -a "+dir+" /root/snapshot && systemctl start tnoded")
+	s.heal()
+	s.awaitNewRow()
+
+	s.sh(rig.B, "systemctl stop tnoded && find "+dir+" -mindepth 1 -delete && cp -a /root/snapshot/. "+dir+" && systemctl start tnoded")
+	s.awaitOutput(rig.B, "journalctl -u tnoded", "nothing is left to do")
+	s.heal()
+	s.awaitNewRow()
+	stopWriting()
+
+	if len(s.reasons) > 0 {
+		s.t.Fatalf("a person was needed for %q", s.reasons)
+	}
+	s.checkRows()
+	s.checkReplicas()
 }
 
 func runBlackouts(t *testing.T, newPlan func(seed uint64) *plan) {

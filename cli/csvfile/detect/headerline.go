@@ -146,7 +146,7 @@ func (f *headerFinder) mayNameColumns(above, header scan.Record) bool {
 	return len(names) > count(hasLabel) // one label with one text, as in Meter,A12, is metadata
 }
 
-// findUnits returns the records between header and the first row, if they have no time, no number and no name of a column.
+// findUnits returns the records between header and the first row, if they have no time and no number, and are no header.
 // That row must have a number. Otherwise they could be rows with an invalid time.
 func (f *headerFinder) findUnits(header scan.Record) []scan.Record {
 	const maxLines = 3
@@ -156,17 +156,19 @@ func (f *headerFinder) findUnits(header scan.Record) []scan.Record {
 		return nil
 	}
 
-	names := map[string]bool{}
-	for _, field := range header.Fields {
-		names[field.Trim().Text] = !field.IsBlank()
-	}
-	isData := func(field scan.Field) bool {
-		return hasNumber(field) || names[field.Trim().Text] || containsTime.MatchString(field.Text)
+	places, time := map[string]int{}, f.timeField(below[n])
+	for i, field := range header.Fields {
+		places[field.Trim().Text] = i
 	}
 	for _, rec := range below[:n] {
-		others := slices.DeleteFunc(slices.Clone(rec.Fields), func(field scan.Field) bool { return zoneIn(field.Text).Name != "" })
-		if slices.ContainsFunc(others, isData) {
-			return nil
+		for i, field := range rec.Fields {
+			// A column may be named after its unit. Any other repeated name shows the header of a further file.
+			place, isName := places[field.Trim().Text]
+			isHeader := isName && !field.IsBlank() && (place != i || i == time)
+			isData := hasNumber(field) || containsTime.MatchString(field.Text) && zoneIn(field.Text).Name == ""
+			if isHeader || isData {
+				return nil
+			}
 		}
 	}
 	return below[:n]
