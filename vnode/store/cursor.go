@@ -27,8 +27,11 @@ type fileCursor struct {
 	pageList   []page  // all pages of the file; set by seek
 	pageIndex  int     // current index in pageList
 	loadedPage int     // page that blocks belongs to, if blocks is not empty
-	blocks     []Block // index entries only, without Data
+	blocks     []entry // read-only if index is set
 	nextBlock  int     // next index in blocks
+
+	index   *fileIndex // shares pageList and the decoded pages; nil if the reader has no cache
+	current Block      // the last result of block
 }
 
 // readAhead is the size of a read during a sequential scan, in bytes.
@@ -95,14 +98,15 @@ func (c *fileCursor) readList() ([]page, error) {
 func (c *fileCursor) loadList() (err error) {
 	cache := c.reader.pageLists
 	if cache != nil {
-		c.pageList = cache.get(c.file)
+		c.index = cache.get(c.file)
 	}
-	if c.pageList != nil {
+	if c.index != nil {
+		c.pageList = c.index.list
 		return nil
 	}
 	c.pageList, err = c.readList()
 	if cache != nil && err == nil {
-		cache.put(c.file, c.pageList)
+		c.index = cache.put(c.file, c.pageList)
 	}
 	return err
 }
@@ -122,31 +126,51 @@ func (c *fileCursor) seek(series Series) error {
 	return nil
 }
 
-// loadPage reads the index entries of the current page into c.blocks.
+// loadPage sets c.blocks to the index entries of the current page.
 func (c *fileCursor) loadPage() (err error) {
 	if len(c.blocks) > 0 && c.loadedPage == c.pageIndex {
 		return nil
 	}
-	p, r := c.pageList[c.pageIndex], c.reader
-	if c.lost.has(p.offset) {
+	if c.lost.has(c.pageList[c.pageIndex].offset) {
 		c.blocks = nil
 		return nil
 	}
-	if r.pageBuffer, err = c.read(p, r.pageBuffer); err != nil {
-		return err
-	}
-	if n := len(r.sparePages); c.blocks == nil && n > 0 {
-		c.blocks, r.sparePages = r.sparePages[n-1], r.sparePages[:n-1]
-	}
-	c.blocks, err = parsePage(c.blocks, r.pageBuffer, p.offset)
-	if c.lost != nil {
-		c.blocks = slices.DeleteFunc(c.blocks, func(b Block) bool { return c.lost.has(b.offset) })
-	}
-	for i := range c.blocks {
-		c.blocks[i].cursor = c
-	}
 	c.loadedPage = c.pageIndex
+	if c.blocks, err = c.sharedPage(); c.lost != nil {
+		c.blocks = slices.DeleteFunc(slices.Clone(c.blocks), func(e entry) bool { return c.lost.has(e.offset) })
+	}
 	return err
+}
+
+// sharedPage returns the entries of the current page, through the reader's cache if it has one.
+func (c *fileCursor) sharedPage() (entries []entry, err error) {
+	if c.index == nil {
+		entries = c.blocks
+	} else if cached := c.index.pages[c.pageIndex].Load(); cached != nil {
+		return *cached, nil
+	}
+	p, r := c.pageList[c.pageIndex], c.reader
+	if r.pageBuffer, err = c.read(p, r.pageBuffer); err != nil {
+		return nil, err
+	}
+	if entries, err = parsePage(entries, r.pageBuffer, p.offset); err == nil && c.index != nil {
+		r.pageLists.putPage(c.file, c.index, c.pageIndex, entries)
+	}
+	return entries, err
+}
+
+// block returns the block of an entry, without its Data. It is valid until the next call.
+func (c *fileCursor) block(e *entry) *Block {
+	b := &c.current
+	b.Series, b.First, b.Last, b.Rows, b.Size = e.series, e.first, e.last, int(e.rows), int(e.size)
+	b.HLCTime, b.MinHLCTime, b.Origin = e.hlcTime, e.minHLCTime, e.origin
+	b.Data, b.cursor, b.offset, b.sum = nil, c, e.offset, e.sum
+	return b
+}
+
+// entriesBefore returns the number of entries of the current page that belong to earlier series.
+func (c *fileCursor) entriesBefore(series Series) int {
+	return sort.Search(len(c.blocks), func(i int) bool { return c.blocks[i].series >= series })
 }
 
 // peek advances to the next block of the series that overlaps span and returns it, or nil. The
@@ -159,9 +183,12 @@ func (c *fileCursor) peek(series Series, span Span) (*Block, error) {
 		if err := c.loadPage(); err != nil {
 			return nil, err
 		}
-		for ; c.nextBlock < len(c.blocks) && c.blocks[c.nextBlock].Series <= series; c.nextBlock++ {
-			if b := &c.blocks[c.nextBlock]; b.Series == series && span.overlaps(b.First, b.Last) {
-				return b, nil
+		if c.nextBlock == 0 {
+			c.nextBlock = c.entriesBefore(series)
+		}
+		for ; c.nextBlock < len(c.blocks) && c.blocks[c.nextBlock].series <= series; c.nextBlock++ {
+			if e := &c.blocks[c.nextBlock]; span.overlaps(e.first, e.last) {
+				return c.block(e), nil
 			}
 		}
 	}
@@ -180,9 +207,9 @@ func (c *fileCursor) latest(series Series, span Span) (*Block, error) {
 		if err := c.loadPage(); err != nil {
 			return nil, err
 		}
-		for i := len(c.blocks) - 1; i >= 0; i-- {
-			if b := &c.blocks[i]; b.Series == series && span.overlaps(b.First, b.Last) {
-				return b, nil
+		for i := c.entriesBefore(series+1) - 1; i >= 0 && c.blocks[i].series == series; i-- {
+			if e := &c.blocks[i]; span.overlaps(e.first, e.last) {
+				return c.block(e), nil
 			}
 		}
 	}
@@ -198,10 +225,8 @@ func (c *fileCursor) nextSeries(series Series) (Series, error) {
 		if err := c.loadPage(); err != nil {
 			return 0, err
 		}
-		for i := range c.blocks {
-			if c.blocks[i].Series > series {
-				return c.blocks[i].Series, nil
-			}
+		if i := c.entriesBefore(series + 1); i < len(c.blocks) {
+			return c.blocks[i].series, nil
 		}
 	}
 	return 0, nil
@@ -217,7 +242,7 @@ func (c *fileCursor) eachBlock(n int, do func(n int, b *Block) error) error {
 			return err
 		}
 		for ; c.nextBlock < len(c.blocks); c.nextBlock++ {
-			b := c.blocks[c.nextBlock]
+			b := *c.block(&c.blocks[c.nextBlock])
 			if err := do(c.pageIndex*pageBlocks+c.nextBlock, &b); err != nil {
 				return err
 			}

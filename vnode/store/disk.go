@@ -58,7 +58,7 @@ const maxPackingStores = 4
 // size of zero, the disk is unlimited.
 func NewDisk(space func() (free, size uint64)) *Disk {
 	d := &Disk{space: space, compactionToken: make(chan struct{}, 1), packingTokens: make(chan struct{}, maxPackingStores)}
-	d.pageLists = pageListCache{maxBytes: defaultPageListBytes, lists: map[*file][]page{}}
+	d.pageLists = pageListCache{maxBytes: defaultPageListBytes, lists: map[*file]*fileIndex{}}
 	d.free()
 	return d
 }

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -20,8 +22,8 @@ import (
 // page holds the index entries of up to 64 blocks. Each block, each page and the page list is a
 // region: a byte range with its own checksum.
 
-// A row file holds blocks sorted by series and first timestamp, and a two-level index. Only the
-// upper level, the page list, is cached (page_cache.go). It takes about one byte per block.
+// A row file holds blocks sorted by series and first timestamp, and a two-level index. The upper
+// level, the page list, takes about one byte per block. page_cache.go caches it, and the pages that were used last.
 //
 //	magic │ 64 blocks │ their page │ 64 blocks │ their page │ ... │ list of pages │ trailer
 const (
@@ -31,6 +33,8 @@ const (
 	trailerBytes = 8 // length and checksum of the list
 	// entryBytes is an upper bound of the size of a block's index entry.
 	entryBytes = 80
+	// minEntryBytes is a lower bound of it.
+	minEntryBytes = 12
 )
 
 // fileInfo is a file's entry in the manifest.
@@ -104,24 +108,37 @@ func parsePages(src []byte) (pages []page, err error) {
 	return pages, nil
 }
 
-// parsePage decodes the index page src, located at offset. It reuses the storage of blocks.
-func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
-	blocks = blocks[:0]
-	for r, from := unpack.From(src), (base{}); len(r.Rest()) > 0; {
-		blocks = append(blocks, Block{})
-		b := &blocks[len(blocks)-1]
-		ok := b.readEntry(&r, from)
-		b.sum = r.Uint32()
-		if !ok || r.Err() != nil {
+// An entry is the index entry of a block in a file. Unlike a Block it has no pointers, so readers can share it.
+type entry struct {
+	series              Series
+	first, last, offset int64
+	hlcTime, minHLCTime hlc.Timestamp
+	origin              id.Cluster
+	rows, size          int32
+	sum                 uint32
+}
+
+func (e *entry) region() region {
+	return region{e.series, e.series, e.first, e.last, e.offset, int(e.size), e.sum, e.hlcTime}
+}
+
+// parsePage decodes the index page src, located at offset. It reuses the storage of entries.
+func parsePage(entries []entry, src []byte, offset int64) ([]entry, error) {
+	entries = slices.Grow(entries[:0], min(pageBlocks, len(src)/minEntryBytes))
+	var b Block
+	for r := unpack.From(src); len(r.Rest()) > 0; {
+		ok := b.readEntry(&r, b.base())
+		sum := r.Uint32()
+		if !ok || r.Err() != nil || b.Rows > math.MaxInt32 {
 			return nil, fmt.Errorf("%w: invalid index page at offset %d", ErrCorrupt, offset)
 		}
-		from = b.base()
+		entries = append(entries, entry{b.Series, b.First, b.Last, 0, b.HLCTime, b.MinHLCTime, b.Origin, int32(b.Rows), int32(b.Size), sum})
 	}
-	for i := len(blocks) - 1; i >= 0; i-- {
-		offset -= int64(blocks[i].Size)
-		blocks[i].offset = offset
+	for i := len(entries) - 1; i >= 0; i-- {
+		offset -= int64(entries[i].size)
+		entries[i].offset = offset
 	}
-	return blocks, nil
+	return entries, nil
 }
 
 var (

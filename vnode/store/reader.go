@@ -79,7 +79,6 @@ type Reader struct {
 	uncached   bool           // bypass the page cache
 	failAt     losses         // damaged ranges at which Next fails
 	pageBuffer []byte         // reused buffer
-	sparePages [][]Block      // unused buffers for fileCursor.blocks
 	rows       []Row          // reused buffer
 
 	columnTimes *columnTimes // of the view
@@ -115,17 +114,9 @@ func (r *Reader) Attach(v *View) {
 	}
 }
 
-// maxSparePages limits the page buffers that a detached Reader keeps.
-const maxSparePages = 4
-
 // Detach closes r and drops its references to the view, but keeps some buffers for the next Attach.
 func (r *Reader) Detach() {
 	r.Close()
-	for i := range r.files {
-		if page := r.files[i].blocks; page != nil && len(r.sparePages) < maxSparePages {
-			r.sparePages = append(r.sparePages, page[:0])
-		}
-	}
 	if cap(r.headBlocks) > pageBlocks {
 		r.headBlocks = nil
 	}

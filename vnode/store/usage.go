@@ -159,7 +159,7 @@ func (f *file) measure(ownerOf OwnerFunc, step func() error) (err error) {
 			return err
 		}
 		for i := range c.blocks {
-			b := &c.blocks[i]
+			b := c.block(&c.blocks[i])
 			indexBytes := c.pageList[c.pageIndex].size / len(c.blocks) // the block's share of the index page
 			u.Rows += int64(b.Rows)
 			u.AddPart(ownerOf(b.Series), Amount{int64(b.Size + indexBytes), int64(b.Rows)})
