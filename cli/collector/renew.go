@@ -149,7 +149,7 @@ func observe(ctx context.Context, c *client.Client, o outputs) (seen observation
 			return seen, fmt.Errorf("list senders: %w", err)
 		}
 		seen.rate = max(seen.rate, rate)
-		if version, err := telegraf.ParseVersion(sender["telegraf"]); err == nil && sender["state"] == "active" {
+		if version, err := telegraf.ParseVersion(sender["telegraf"]); err == nil && (sender["state"] == "active" || sender["state"] == "failing") {
 			seen.oldest = min(cmp.Or(seen.oldest, version), version)
 		}
 	}

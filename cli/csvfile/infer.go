@@ -119,13 +119,15 @@ func (c *csvCodec) inferredSchema() (schema, error) {
 	return newSchema(columns, tags), nil
 }
 
-// checkTags returns an error if --tags names a field that is not a tag of the existing table.
+// checkTags returns an error if --tags or another flag names a tag that is none of the existing table.
 func (c *csvCodec) checkTags() error {
 	fields, err := c.header.Find("--tags", c.Tags)
 	for _, b := range c.bindings {
-		isPlaceholder := c.Split != nil && slices.Contains(c.Split.Tags, c.header.Texts[b.field]) && b.field >= c.header.Width
-		if (slices.Contains(fields, b.field) || isPlaceholder) && !b.isTag {
-			return fmt.Errorf("%s exists, and %s is not one of its tags: drop the table, or choose another name", c.Table, b.Name)
+		// As a column, the value of a flag would not keep two devices apart.
+		isFromFlag := b.isNew && b.Name != convert.Tbname && slices.Contains(c.header.addedTags, b.field)
+		if (slices.Contains(fields, b.field) || isFromFlag) && !b.isTag {
+			return fmt.Errorf("%s exists, and %s is not one of its tags: import into a new table, or add the tag with ALTER STABLE",
+				c.Table, b.Name)
 		}
 	}
 	return err

@@ -185,6 +185,8 @@ func openRegular(path, rejects string) (*os.File, error) {
 		return nil, err
 	}
 	switch other, _ := os.Stat(rejects); { // openOutput reports an error
+	case info.IsDir():
+		return nil, fmt.Errorf("%s is a directory: name its files, as in %s", path, filepath.Join(path, "*.csv"))
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("%s is not a regular file: to read standard input, name the file -", path)
 	case strings.HasSuffix(path, partialSuffix):

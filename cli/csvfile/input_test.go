@@ -63,7 +63,7 @@ func TestArchivesAndWorkbooks(t *testing.T) {
 		{[]string{saveSheets(t, 1, 2)}, Options{}, `the sheets ["January" "February"]: choose one with --sheet`},
 		{[]string{saveSheets(t, 1, 2)}, Options{Sheets: []string{"february"}}, "ok: 2026-02-03T08:00:00Z 2 "},
 		{[]string{saveSheets(t, 1, "5 bar")}, Options{Sheets: []string{"January", "February"}}, `f/February has "5 bar"`},
-		{[]string{saveSheets(t, 1.315, "1.200,5")}, Options{Sheets: []string{"January", "February"}}, `has "1.3150", but`},
+		{[]string{saveSheets(t, 1.315, "1.200,5")}, Options{Sheets: []string{"January", "February"}}, "use --decimal-comma"},
 		{[]string{saveSheets(t, 1)}, Options{Sheets: []string{"May"}}, `no sheet "May"`},
 		{days, Options{Sheets: []string{"May"}}, "--sheet needs a workbook"},
 	})

@@ -76,8 +76,9 @@ type source struct {
 // A shape lists the columns that a row writes.
 type shape struct {
 	cells  []source
-	list   string // the result of columnList
-	signal uint64 // as in row
+	list   string   // the result of columnList
+	signal uint64   // as in row
+	rival  *binding // with --split, the column for the reading if that were a word instead of a number, or the reverse
 }
 
 // newShape returns the shape for the cells that have a binding. key is the name of the timestamp.
@@ -112,8 +113,10 @@ func (c *csvCodec) splitBindings() {
 	c.isWide = len(c.bindings) > sql.NarrowColumns && c.splitter == nil
 }
 
+const listEnd = ") VALUES "
+
 // columnList returns the part of an INSERT between a table and its rows.
-func columnList(names []string) string { return " (" + strings.Join(names, ",") + ") VALUES " }
+func columnList(names []string) string { return " (" + strings.Join(names, ",") + listEnd }
 
 func (c *csvCodec) keyName() string { return c.schema.columns[c.schema.key].Name }
 
@@ -304,7 +307,7 @@ func (c *csvCodec) finishRow(r *row, fields []scan.Field) error {
 
 	c.sampled = cmp.Or(c.sampled, r.table)
 	if c.surveying && r.table == c.sampled && !r.repeated {
-		c.evidence.Devices.Add(c.file, r.time, fields)
+		c.evidence.Devices.Add(c.file, c.parts.Headers, r.line, r.time, fields)
 	}
 	if c.surveying && r.Local {
 		c.noteOrder(r)
@@ -349,6 +352,11 @@ func (c *csvCodec) readValues(r *row, s *shape, d *device, fields []scan.Field) 
 
 // compare adds c.values to c.comparison.
 func (c *csvCodec) compare(r *row, s *shape) error {
+	if s.rival != nil { // a word contradicts a number
+		if err := c.comparison.add(r, s.rival.Name, hashCell(0, "")^2); err != nil {
+			return err
+		}
+	}
 	for i, v := range c.values {
 		value := uint64(nullCell)
 		if !v.IsNull() {
@@ -378,12 +386,15 @@ func (c *csvCodec) encode(r *row, s *shape, d *device) {
 		}
 		b = appendLiteral(append(b, ','), &c.values[i])
 	}
-	c.encoded = append(b, ')')
 
 	list := s.list
 	if r.omittedNull {
 		list = columnList(slices.Insert(names, 0, quoteName(c.keyName())))
 	}
+	if c.KeepLast && s.rival != nil {
+		b, list = append(b, ",NULL"...), strings.TrimSuffix(list, listEnd)+","+quoteName(s.rival.Name)+listEnd
+	}
+	c.encoded = append(b, ')')
 	if list != d.list {
 		d.list, d.clause = list, d.target+list
 	}

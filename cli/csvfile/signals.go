@@ -207,6 +207,10 @@ func (s *splitter) begin(bindings []binding, key string) {
 			numbers, words = append(numbers, source{number, from}), append(words, source{word, from})
 		}
 		t.numberShape, t.wordShape = newShape(key, numbers), newShape(key, words)
+		if i := slices.Index(s.values, s.reading); i >= 0 && byField[t.columns[i]] != nil && byField[t.words] != nil &&
+			byField[t.columns[i]].Type.Storage() != col.StoreBytes {
+			t.numberShape.rival, t.wordShape.rival = byField[t.words], byField[t.columns[i]]
+		}
 		t.numberShape.signal = xxhash.Sum64String(field)
 		t.wordShape.signal = t.numberShape.signal
 	}
@@ -232,7 +236,8 @@ func (s *splitter) apply(fields []scan.Field, cells *convert.CellReader) (*shape
 	}
 	if s.reading >= 0 {
 		text := strings.TrimSpace(fields[s.reading].Text)
-		if convert.NotationOf(text) == convert.NotNumber && !cells.IsState(text) && !cells.IsNull(&fields[s.reading], col.TypeDouble) {
+		isWord := convert.NotationOf(text) == convert.NotNumber && !cells.IsState(text) && !strings.EqualFold(text, "NaN")
+		if isWord && !cells.IsNull(&fields[s.reading], col.TypeDouble) {
 			result = &sig.target.wordShape
 		}
 	}

@@ -3,6 +3,7 @@ package csvfile
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -120,6 +121,9 @@ func (c *csvCodec) decideReading(ctx context.Context) error {
 			c.applyReading()
 		}
 	}
+	if question == nil && c.reading.DecimalComma && !g.DecimalFlag && c.in.hasWorkbook { // its numbers were written with points
+		question = errors.New("some cells are texts with decimal commas: if they are numbers, use --decimal-comma")
+	}
 	if question != nil {
 		return c.refuse(question)
 	}
@@ -166,7 +170,7 @@ func (c *csvCodec) addEvidence(s *shape, fields []scan.Field, d *device, line sc
 // checkDevices returns a question if the rows of several devices would become one series. It must follow checkSurvey.
 // A column that the table has already was no guess of this import.
 func (c *csvCodec) checkDevices() error {
-	if c.TagsGiven || len(c.identifying) > 0 {
+	if c.TagsGiven || len(c.Tags) > 0 || !c.derivesName && c.schema.super || c.ColumnsAs != "" || c.Split != nil {
 		return nil
 	}
 	var candidates []int
@@ -175,7 +179,11 @@ func (c *csvCodec) checkDevices() error {
 			candidates = append(candidates, b.field)
 		}
 	}
-	if field := c.evidence.Devices.FindDeviceColumn(candidates, c.numericFields(), &c.cells); field >= 0 {
+	field := c.evidence.Devices.FindDeviceColumn(c.header.Names, candidates, c.numericFields(), &c.cells)
+	if c.KeepLast { // corrections disturb every order
+		field = c.evidence.Devices.FindSeparator(candidates)
+	}
+	if field >= 0 {
 		return c.refuse(fmt.Errorf("each value of the column %s has its own sequence of rows: "+
 			"if it names a device, use --tags %[1]s; if the file has one device, use --tags ''", c.header.Names[field]))
 	}

@@ -35,7 +35,7 @@ func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Fin
 			list = append(list, warning("collector", renew,
 				"collector %s at %s would lose values while a host is dead: it sends %s rows a second, %d%% of what its file then sustains",
 				cell("user_name"), cell("address"), cell("rows_per_second"), percent))
-		case cell("state") == "active" && telegraf.NeedsRenewal(cell("telegraf"), cell("mqtt_for")):
+		case (cell("state") == "active" || cell("state") == "failing") && telegraf.NeedsRenewal(cell("telegraf"), cell("mqtt_for")):
 			list = append(list, warning("collector", renew,
 				"collector %s at %s runs Telegraf %s with a file for another release: "+
 					"if it reads MQTT, it may store retained messages again",

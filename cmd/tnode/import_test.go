@@ -99,7 +99,7 @@ func TestImportForeignFiles(t *testing.T) {
 	run(1, "truncated or damaged", "plain", gzipped(plain)[:30], "--create")
 	run(1, "--null 'Bad'", "plain", plain+"2026-12-02,a,Bad\n", "--create")
 	run(0, "1 line with a time that is truncated", "plain", plain, "--create")
-	run(1, "drop the table", "plain", plain, "--create", "--tags", "pump")
+	run(1, "import into a new table", "plain", plain, "--create", "--tags", "pump")
 	run(0, "are read as UTC", "plain", "2026-12-02,2\n", "--header", "ts,v")
 	run(1, "older than KEEP", "plain", "ts,v\n1900-01-01,1\n")
 	run(1, "appears twice", "plain", "ts,v,v\n2026-12-02,1,2\n")
@@ -327,5 +327,6 @@ func TestImportSeveralFiles(t *testing.T) {
 	run(0, "Imported 3 rows", "pa", "--create", "--split", "signal=D.{unit}.{field}", signals)
 	run(0, "Imported 1 row", "pa", "--columns-as", "signal", "--split", "signal=D.{unit}.{field}", importFile(t, "time,D.a.run\n2026-03-15,0\n"))
 	checkData(t, c, "SELECT unit, t, run, t_text FROM d.pa ORDER BY unit, ts", "[[a 1 1 <nil>] [a 2 0 <nil>] [b <nil> <nil> Bad]]")
+	run(1, "meter is not one of its tags", "basin", "--create", "--set", "meter=hall", correction)
 	run(1, "unit is not one of its tags", "basin", "--create", "--split", "signal=D.{unit}.{field}", signals)
 }

@@ -48,15 +48,18 @@ func needsGuard(text, skipped string) bool {
 	return text != "" && strings.IndexByte("=+-@\t\r", text[0]) >= 0
 }
 
+// isBreak reports whether some spreadsheet ends a cell at c.
+func isBreak(c byte) bool { return c == ',' || c == ';' || c == '\t' || c == '\r' || c == '\n' }
+
 // guarded returns the positions in text at which a spreadsheet could find a formula. A spreadsheet that expects another
-// delimiter ignores the quotes around the text, so it also starts a cell after that delimiter, and after a line feed.
+// delimiter ignores the quotes around the text, so it also starts a cell after that delimiter, and after a line end.
 // The console's download repeats this rule in JavaScript.
 func (f Format) guarded(text string) (positions []int) {
 	if needsGuard(text, "' ") {
 		positions = append(positions, 0)
 	}
 	for i := range len(text) {
-		if c := text[i]; (c == ',' || c == ';' || c == '\n') && c != f.Delimiter && needsGuard(text[i+1:], `' "`) {
+		if c := text[i]; isBreak(c) && c != f.Delimiter && needsGuard(text[i+1:], `' "`) {
 			positions = append(positions, i+1)
 		}
 	}
@@ -144,8 +147,7 @@ func (w *Writer) needsQuotes(text string) bool {
 		return true
 	}
 	for _, c := range []byte(text) {
-		switch c {
-		case w.Delimiter, ',', ';', '\t', '"', '\r', '\n': // LibreOffice splits at all three delimiters at once
+		if c == w.Delimiter || c == '"' || isBreak(c) { // LibreOffice splits at three delimiters at once
 			return true
 		}
 	}

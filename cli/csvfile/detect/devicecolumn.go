@@ -23,6 +23,7 @@ const (
 	sampledFields = 64  // the first of each line
 	sampledRun    = 250 // lines, at the start and after each turn of the time
 	sampledTurns  = 8
+	maxSpans      = 100_000
 )
 
 // deviceEvidence holds a sample of the rows of a file without tags.
@@ -33,7 +34,7 @@ type deviceEvidence struct {
 	direction int
 	turns     int
 
-	spans []span // for each file with rows
+	spans []span // for each file with rows, also for each of joined files
 }
 
 type sampledRow struct {
@@ -47,12 +48,14 @@ func (r sampledRow) clone() sampledRow { return sampledRow{r.time, slices.Clone(
 type span struct {
 	first, last int64
 	file        *FileHeader
+	part        int       // the further headers before it
+	line        scan.Line // of its first row
 }
 
-// Add adds a valid row of file. Its time must be certain.
-func (e *deviceEvidence) Add(file *FileHeader, time int64, fields []scan.Field) {
-	if len(e.spans) == 0 || e.spans[len(e.spans)-1].file != file {
-		e.spans = append(e.spans, span{time, time, file})
+// Add adds a valid row of file, which follows part further headers. Its time must be certain.
+func (e *deviceEvidence) Add(file *FileHeader, part int, line scan.Line, time int64, fields []scan.Field) {
+	if n := len(e.spans); n == 0 || (e.spans[n-1].file != file || e.spans[n-1].part != part) && n < maxSpans {
+		e.spans = append(e.spans, span{time, time, file, part, line})
 	}
 	s := &e.spans[len(e.spans)-1]
 	s.first, s.last = min(s.first, time), max(s.last, time)
@@ -85,6 +88,11 @@ func (e *deviceEvidence) sampled() []sampledRow {
 
 var wholeNumber = regexp.MustCompile(`^\d+$`)
 
+func isState(text string) bool { return convert.ContainsFold(convert.CommonStates, text) }
+
+// deviceWord matches the name of a column that says what its values identify.
+var deviceWord = regexp.MustCompile(`^(tag|signal|sensor|device|meter|channel|station|serial)_?(name|id|no|number)?$`)
+
 // groupBy returns the rows of each value of a field, or nil if some value cannot be the name of a device.
 func groupBy(rows []sampledRow, field int) (groups [][]sampledRow, hasWords bool) {
 	indexes := map[string]int{}
@@ -95,7 +103,8 @@ func groupBy(rows []sampledRow, field int) (groups [][]sampledRow, hasWords bool
 		name := r.fields[field].Trim().Text
 		if _, found := indexes[name]; !found {
 			isNumber := wholeNumber.MatchString(name)
-			if name == "" || !isNumber && (convert.NotationOf(name) != convert.NotNumber || wholeTime.MatchString(name)) {
+			isTime := dateStart.MatchString(name) || timeOfDay.MatchString(name)
+			if name == "" || isTime || !isNumber && convert.NotationOf(name) != convert.NotNumber || isState(name) {
 				return nil, false
 			}
 			indexes[name], groups = len(groups), append(groups, nil)
@@ -106,21 +115,23 @@ func groupBy(rows []sampledRow, field int) (groups [][]sampledRow, hasWords bool
 	return groups, hasWords
 }
 
-// FindDeviceColumn returns the first of candidates that identifies devices, or -1. numeric lists the fields with numbers.
-func (e *deviceEvidence) FindDeviceColumn(candidates, numeric []int, cells *convert.CellReader) int {
+// FindDeviceColumn returns the first of candidates that identifies devices, or -1. names are those
+// of all fields, and numeric lists the fields with numbers.
+func (e *deviceEvidence) FindDeviceColumn(names []string, candidates, numeric []int, cells *convert.CellReader) int {
 	rows := e.sampled()
 	for _, field := range candidates {
 		groups, _ := groupBy(rows, field)
 		if !overlap(groups) || 2*len(groups) > len(rows) {
 			continue
 		}
-		if ordersTime(rows, groups) {
+		if ordersTime(rows, groups) || deviceWord.MatchString(names[field]) {
 			return field
 		}
 
 		// A few rows would be steady, or would rise, by chance.
 		const minRows = 4
-		if minRows*len(groups) > len(rows) {
+		isSwitch := len(groups) == 2 && slices.ContainsFunc(groups, func(g []sampledRow) bool { return g[0].fields[field].Text == "0" })
+		if minRows*len(groups) > len(rows) || isSwitch {
 			continue
 		}
 		isUnsteady := func(group []sampledRow) bool { return len(group) >= minRows && steadyShare(group) < 0.8 }
@@ -204,17 +215,22 @@ func steadyShare(rows []sampledRow) float64 {
 	return float64(steady) / float64(len(steps))
 }
 
-// FindSeparator returns the one of candidates with the fewest values that tells apart all sampled rows with equal times, or -1.
+// FindSeparator returns the one of candidates with the fewest values that tells apart most sampled rows with equal times,
+// or -1. Devices share many times, and corrections only a few.
 func (e *deviceEvidence) FindSeparator(candidates []int) int {
 	rows := e.sampled()
-	hasEqualTimes := func(group []sampledRow) bool {
-		times := map[int64]bool{}
-		for _, r := range group {
-			times[r.time] = true
+	repeats := func(groups ...[]sampledRow) (n int) {
+		for _, group := range groups {
+			times := map[int64]bool{}
+			for _, r := range group {
+				times[r.time] = true
+			}
+			n += len(group) - len(times)
 		}
-		return len(times) < len(group)
+		return n
 	}
-	if len(candidates) < 2 || !hasEqualTimes(rows) {
+	all := repeats(rows)
+	if len(candidates) < 2 || all == 0 || 3*all < len(rows) {
 		return -1
 	}
 
@@ -222,7 +238,7 @@ func (e *deviceEvidence) FindSeparator(candidates []int) int {
 	for _, field := range candidates {
 		groups, hasWords := groupBy(rows, field)
 		mayBeReadings := !hasWords && 2*len(groups) > len(rows)
-		if groups != nil && !mayBeReadings && len(groups) < fewest && !slices.ContainsFunc(groups, hasEqualTimes) {
+		if groups != nil && !mayBeReadings && len(groups) < fewest && 2*repeats(groups...) < all {
 			best, fewest = field, len(groups)
 		}
 	}
@@ -238,8 +254,9 @@ func (e *deviceEvidence) CheckFiles() error {
 	}
 	for _, columns := range slices.Sorted(maps.Keys(byColumns)) {
 		if a, b, found := findOverlap(byColumns[columns]); found {
-			return fmt.Errorf("%s and %s cover the same period with different rows: %s; if they have one device, use --tags ''",
-				a.file.file.Name, b.file.file.Name, FileAdvice)
+			return fmt.Errorf("the files with the lines %v and %v cover the same period with different rows: "+
+				"%s; if they have one device, use --tags ''",
+				a.line, b.line, FileAdvice)
 		}
 	}
 	return nil

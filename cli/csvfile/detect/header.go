@@ -1,10 +1,12 @@
 package detect
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile/convert"
@@ -74,14 +76,15 @@ type FileHeader struct {
 }
 
 // JoinHeaders returns a header with the fields of all files, each of which has one of the layouts. Fields of two files are
-// the same if their texts are equal. columns are those of the table, from its timestamp on.
+// the same if they would get the same column. columns are those of the table, from its timestamp on.
 func JoinHeaders(layouts []Layout, o Flags, cells *convert.CellReader, columns []col.Column) (all Header, files []FileHeader, err error) {
 	// The first file with a row shows which fields hold the time.
 	joined := layouts[max(0, slices.IndexFunc(layouts, func(l Layout) bool { return l.sample != nil }))]
 	joined.Header.Fields = slices.Clone(joined.Header.Fields)
-	places := map[string][]int{}
+	places, keyOf := map[string][]int{}, fieldKeys(layouts, cells)
 	for i, f := range joined.Header.Fields {
-		places[cells.HeaderText(f)] = append(places[cells.HeaderText(f)], i)
+		key := keyOf(cells.HeaderText(f))
+		places[key] = append(places[key], i)
 	}
 
 	for _, l := range layouts {
@@ -91,6 +94,7 @@ func JoinHeaders(layouts []Layout, o Flags, cells *convert.CellReader, columns [
 		}
 		seen := map[string]int{}
 		for i, text := range f.Own.Texts {
+			text = keyOf(text)
 			if seen[text] == len(places[text]) {
 				places[text] = append(places[text], len(joined.Header.Fields))
 				joined.Header.Fields = append(joined.Header.Fields, l.Header.Fields[i])
@@ -111,12 +115,51 @@ func JoinHeaders(layouts []Layout, o Flags, cells *convert.CellReader, columns [
 		return all, nil, err
 	}
 	all.Zone = joined.zoneOf(all.Time)
+	units := map[int]string{}
 	for i := range files {
-		if err := files[i].adopt(&all, joined.Delimiter); err != nil {
-			return all, nil, files[i].name(fmt.Errorf("%w: import this file alone", err))
+		if err := cmp.Or(files[i].adopt(&all, joined.Delimiter), files[i].checkUnits(units)); err != nil {
+			return all, nil, files[i].name(fmt.Errorf("%w: import this file alone, or into another table", err))
 		}
 	}
 	return all, files, all.checkNames()
+}
+
+// fieldKeys returns a function that gives equal keys to the texts of one column. That is their OwnName, unless a file has two
+// texts with that name.
+func fieldKeys(layouts []Layout, cells *convert.CellReader) func(text string) string {
+	isShared := map[string]bool{}
+	for _, l := range layouts {
+		texts := map[string]string{}
+		for _, f := range l.Header.Fields {
+			text := cells.HeaderText(f)
+			name := OwnName(text, -1)
+			if first, found := texts[name]; found && first != text {
+				isShared[name] = true
+			}
+			texts[name] = text
+		}
+	}
+	return func(text string) string {
+		if name := OwnName(text, -1); !isShared[name] && strings.ContainsFunc(text, unicode.IsLetter) {
+			return "\x00" + name
+		}
+		return text
+	}
+}
+
+// checkUnits returns an error if the first line of units contradicts those of earlier files. It adds that line to units.
+func (f *FileHeader) checkUnits(units map[int]string) error {
+	if len(f.units) == 0 {
+		return nil
+	}
+	for i, field := range f.units[0].Fields[:min(len(f.units[0].Fields), len(f.Places))] {
+		unit, earlier := field.Trim().Text, units[f.Places[i]]
+		if unit != "" && earlier != "" && unit != earlier {
+			return fmt.Errorf("the other files have %.80q in %.40q, and not in %.40q", f.Own.Texts[i], earlier, unit)
+		}
+		units[f.Places[i]] = cmp.Or(unit, earlier)
+	}
+	return nil
 }
 
 // name adds the name of the file to err, if the import has several.

@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -123,6 +124,9 @@ func (f *headerFinder) lineAbove(header scan.Record) (_ scan.Record, found bool)
 	return f.records[i], true
 }
 
+// unitOnly matches a text such as °C, % or [bar], which names no column.
+var unitOnly = regexp.MustCompile(`^([°%‰℃℉]\pL?|[\[(].*[\])]|\pL{1,3}[23²³]?/\pL{1,3}[23²³]?)$`)
+
 // mayNameColumns reports whether above has a text of its own over each column of header but those of the time. header
 // may then hold only units, which would not tell the sensors of this file from those of the next.
 func (f *headerFinder) mayNameColumns(above, header scan.Record) bool {
@@ -137,6 +141,8 @@ func (f *headerFinder) mayNameColumns(above, header scan.Record) bool {
 		switch {
 		case f.looksLikeTime(row.Fields[i]) && !hasNumber(header.Fields[i]) && (i == f.timeField(row) || field.IsBlank()):
 			hasLabel = hasLabel || !field.IsBlank()
+		case !field.IsBlank() && unitOnly.MatchString(header.Fields[i].Trim().Text):
+			return true
 		case field.IsBlank(), names[field.Text], f.looksLikeTime(field) && !hasNumber(field):
 			return false
 		default:
@@ -165,7 +171,8 @@ func (f *headerFinder) findUnits(header scan.Record) []scan.Record {
 			// A column may be named after its unit. Any other repeated name shows the header of a further file.
 			place, isName := places[field.Trim().Text]
 			isHeader := isName && !field.IsBlank() && (place != i || i == time)
-			isData := hasNumber(field) || containsTime.MatchString(field.Text) && zoneIn(field.Text).Name == ""
+			isData := hasNumber(field) || strings.EqualFold(field.Text, "NaN") ||
+				containsTime.MatchString(field.Text) && zoneIn(field.Text).Name == ""
 			if isHeader || isData {
 				return nil
 			}

@@ -44,7 +44,7 @@ var (
 	currency = regexp.MustCompile(`\p{Sc}`)
 
 	// milli matches the prefix of a unit that is common with mega too. In small letters, mW and MW would be equal.
-	Milli = regexp.MustCompile(`(^|\PL)m(Wh?|Pa|Hz|J|[ΩΩ]|[Oo]hm|VA[Rr]?h?)($|\PL)`)
+	Milli = regexp.MustCompile(`(^|\PL)m(Wh?|Pa|Hz|J|[ΩΩ]|[Oo]hm|VAh?|(?i:var)h?)($|\PL)`)
 )
 
 // SpelledName is PlainName with words for what that drops: "A- (kWh)" becomes a_minus_kwh, and "P (mW)" p_milli_w.

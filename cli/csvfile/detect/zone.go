@@ -15,12 +15,13 @@ import (
 var (
 	// universal matches UTC or GMT as a word, an optional offset, and the rest of the name.
 	universal = regexp.MustCompile(`(?:(?i:(?:^|\PL)(?:utc|gmt))|\p{Ll}UTC)` +
-		`(?: ?([-+−]) ?(\d\d?)(?::?(\d\d))?)?($|\PL.*|\p{Lu}\p{Ll}.*)`)
-	bareOffset = regexp.MustCompile(`[(\[ ]([-+−])(\d\d):(\d\d)(.*)`)
-	zonePath   = regexp.MustCompile(`\p{Lu}\p{Ll}+(/\p{Lu}[\pL_-]+)+`)
+		`(?: ?([-+−–]) ?(\d\d?)(?::?(\d\d))?)?h?($|\PL.*|\p{Lu}\p{Ll}.*)`)
+	bareOffset = regexp.MustCompile(`[(\[ ]([-+−–])(\d\d):?(\d\d)(.*)`)
+	zonePath   = regexp.MustCompile(`\p{Lu}\p{Ll}+(/\p{Lu}[\pL\d_+-]+)+`)
 
-	// abbreviation matches CET, EDT or MESZ. In a name without small letters, START must not match, so it needs brackets.
-	abbreviation = regexp.MustCompile(`(?:[(\[]|\p{Ll}(?:.*\PL)?)([A-Z]{2,3}T|MES?Z)(?:$|\PL)`)
+	// abbreviation matches a common name of a zone, such as CET, EDT, MESZ or Eastern Standard Time.
+	abbreviation = regexp.MustCompile(`(?i)(^|\PL)([cew]es?t|mes?z|a?[aecmpw][sdp]t|[bhijk]st|nz[sd]t|msk|` +
+		`(standard|daylight|summer) time)($|\PL)`)
 )
 
 // A StatedZone is what the name of a time column says about its zone. The zero value says nothing.
@@ -36,7 +37,7 @@ func zoneIn(name string) StatedZone {
 	}
 
 	// An abbreviation may belong to several zones, and many files keep it while they change to summer time.
-	if match := abbreviation.FindStringSubmatch(name); match != nil && match[1] != "GMT" || strings.Contains(name, "BST") {
+	if abbreviation.MatchString(name) {
 		return StatedZone{Name: name}
 	}
 
@@ -47,7 +48,7 @@ func zoneIn(name string) StatedZone {
 	if match == nil {
 		return StatedZone{}
 	}
-	sign, hours, minutes, rest := convert.PlainSign(match[1]), match[2], cmp.Or(match[3], "00"), match[4]
+	sign, hours, minutes, rest := strings.NewReplacer("−", "-", "–", "-").Replace(match[1]), match[2], cmp.Or(match[3], "00"), match[4]
 	if sign == "" {
 		return StatedZone{name, time.UTC}
 	}

@@ -3,11 +3,12 @@ package workbook
 import (
 	"fmt"
 	"math"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/xuri/excelize/v2"
 	"github.com/xuri/nfp"
 
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
@@ -15,115 +16,121 @@ import (
 
 // This file converts cells. A workbook stores a time as a number of days, so only its style tells it from a number.
 
-// After markTimeStyles, a number with the style of a time shows one of these texts, and any other number shows itself.
+// A kind says what the value of a cell means.
+type kind uint8
+
 const (
-	dateMark     = "date"
-	clockMark    = "clock"    // a time of day, with or without a date
-	durationMark = "duration" // hours beyond 24
+	text kind = iota
+	boolean
+	number
+	date
+	clock    // a time of day, with or without a date
+	duration // hours beyond 24
 )
 
-// markTimeStyles replaces the number formats of file, in memory.
-func markTimeStyles(file *excelize.File) error {
-	styles := file.Styles
-	if styles == nil || styles.CellXfs == nil {
-		return nil
-	}
-	marks := map[int]string{}
-	for id := range 164 { // higher ones are defined in the file
-		marks[id] = builtInMark(id)
-	}
-	if styles.NumFmts != nil {
-		for _, format := range styles.NumFmts.NumFmt {
-			marks[format.NumFmtID] = markOf(format.FormatCode)
-		}
-	}
-
-	cells := len(styles.CellXfs.Xf)
-	undefined := -1
-	formats := map[string]*int{"": &undefined}
-	for _, mark := range []string{dateMark, clockMark, durationMark} {
-		style, err := file.NewStyle(&excelize.Style{CustomNumFmt: new(strconv.Quote(mark))})
-		if err != nil {
-			return err
-		}
-		formats[mark] = styles.CellXfs.Xf[style].NumFmtID
-	}
-	for i := range cells {
-		if id := &styles.CellXfs.Xf[i].NumFmtID; *id != nil {
-			*id = formats[marks[**id]]
-		}
-	}
-	return nil
+type cell struct {
+	value string
+	kind  kind
 }
 
-// builtInMark returns the mark for a format of ECMA-376, part 1, section 18.8.30.
-func builtInMark(id int) string {
+// kindOfStyle returns the kind of a number with the style that an attribute names.
+func (b *Book) kindOfStyle(attribute string) kind {
+	id, _ := strconv.Atoi(attribute) // a cell without one has the first
+	if k, known := b.kinds[id]; known {
+		return k
+	}
+
+	k := number
+	if style, err := b.file.GetStyle(id); err == nil && style.CustomNumFmt != nil {
+		k = kindOfCode(*style.CustomNumFmt)
+	} else if err == nil {
+		k = builtInKind(style.NumFmt)
+	}
+	b.kinds[id] = k
+	return k
+}
+
+// builtInKind returns the kind for a format of ECMA-376, part 1, section 18.8.30.
+func builtInKind(id int) kind {
 	switch {
 	case id == 46, id == 79:
-		return durationMark
+		return duration
 	case 18 <= id && id <= 22, id == 32, id == 33, id == 45, id == 47, 75 <= id && id <= 80:
-		return clockMark
+		return clock
 	case 14 <= id && id <= 17, 27 <= id && id <= 36, 50 <= id && id <= 58, 71 <= id && id <= 81:
-		return dateMark
+		return date
 	}
-	return ""
+	return number
 }
 
-// markOf returns the mark for a format such as dd.mm.yyyy hh:mm.
-func markOf(code string) (mark string) {
+var numberStart = regexp.MustCompile(`^[0#]`)
+
+// kindOfCode returns the kind for a format such as dd.mm.yyyy hh:mm. One such as 0.0 m/h is no time.
+func kindOfCode(code string) kind {
+	if numberStart.MatchString(code) {
+		return number
+	}
+	k := number
 	parser := nfp.NumberFormatParser()
 	for _, section := range parser.Parse(code) {
 		for _, token := range section.Items {
 			switch {
 			case token.TType == nfp.TokenTypeElapsedDateTimes:
-				return durationMark
+				return duration
 			case token.TType != nfp.TokenTypeDateTimes:
 			case strings.ContainsAny(token.TValue, "hHsS"):
-				mark = clockMark
-			case mark == "":
-				mark = dateMark
+				k = clock
+			case k == number:
+				k = date
 			}
 		}
 	}
-	return mark
+	return k
 }
 
-// writeCell appends a cell that stores value, and shows another text.
-func (b *Book) writeCell(w *csvformat.Writer, value, shown string) {
-	number, err := strconv.ParseFloat(value, 64)
-	switch {
-	case err != nil:
-		writeText(w, value)
-	case shown == "TRUE", shown == "FALSE":
-		w.Plain(shown)
-	case shown == dateMark, shown == clockMark, shown == durationMark:
-		w.Plain(b.formatTime(number, shown))
-	default:
-		// Beside a text such as "2,5", import could take the point of 1.315 for a thousands separator.
-		if _, fraction, _ := strings.Cut(value, "."); len(fraction) == 3 && strings.Trim(fraction, "0123456789") == "" {
-			value += "0"
+// writeRow appends the record for some cells.
+func (b *Book) writeRow(w *csvformat.Writer, cells []cell) {
+	// Beside a time of day, a date must not bring its own midnight.
+	hasTimeOfDay := slices.ContainsFunc(cells, func(c cell) bool {
+		days, err := strconv.ParseFloat(c.value, 64)
+		return c.kind == clock && err == nil && days <= 1
+	})
+
+	for _, c := range cells {
+		days, err := strconv.ParseFloat(c.value, 64)
+		switch {
+		case c.kind == text || err != nil:
+			writeText(w, c.value)
+		case c.kind == boolean:
+			w.Plain(strconv.FormatBool(days != 0))
+		case c.kind == number:
+			w.Number(c.value)
+		case c.kind == clock && hasTimeOfDay:
+			w.Plain(b.formatTime(days, date))
+		default:
+			w.Plain(b.formatTime(days, c.kind))
 		}
-		w.Number(value)
 	}
+	w.EndRecord()
 }
 
 // writeText appends a text as Excel saves it: spaces around it get no quotes, so that they make no second device.
-func writeText(w *csvformat.Writer, text string) {
+func writeText(w *csvformat.Writer, value string) {
 	format := w.Format
 	defer func() { w.Format = format }()
 
 	// Import removes the apostrophes that guard against formulas, so only a text that seems to have one needs the guard.
-	_, seemsGuarded := format.Unguard(text)
+	_, seemsGuarded := format.Unguard(value)
 	w.RawText = format.RawText || !seemsGuarded
-	if w.RawText && !strings.ContainsAny(text, "\"\r\n"+string(format.Delimiter)) {
-		w.Plain(text)
+	if w.RawText && !strings.ContainsAny(value, "\"\r\n"+string(format.Delimiter)) {
+		w.Plain(value)
 	} else {
-		w.Text(text)
+		w.Text(value)
 	}
 }
 
 // formatTime returns the text for a number of days, rounded to milliseconds as in Excel.
-func (b *Book) formatTime(days float64, mark string) string {
+func (b *Book) formatTime(days float64, k kind) string {
 	const (
 		day      = 24 * time.Hour
 		lastDay  = 2958465 // 31 December 9999
@@ -133,7 +140,7 @@ func (b *Book) formatTime(days float64, mark string) string {
 		return strconv.FormatFloat(days, 'g', -1, 64)
 	}
 	millis := int64(math.Round(days * float64(day.Milliseconds())))
-	if mark == durationMark || days <= 1 {
+	if k == duration || days <= 1 {
 		return fmt.Sprintf("%02d", millis/time.Hour.Milliseconds()) + time.UnixMilli(millis).UTC().Format(":04:05"+fraction)
 	}
 
@@ -144,7 +151,7 @@ func (b *Book) formatTime(days float64, mark string) string {
 		epoch = epoch.Add(day)
 	}
 	at := time.UnixMilli(epoch.UnixMilli() + millis).UTC()
-	if mark == dateMark && millis%day.Milliseconds() == 0 {
+	if k == date && millis%day.Milliseconds() == 0 {
 		return at.Format(time.DateOnly)
 	}
 	return at.Format(time.DateTime + fraction)

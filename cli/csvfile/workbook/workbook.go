@@ -32,6 +32,7 @@ var errFormat = errors.New("the file is no workbook in the format .xlsx: save it
 type Book struct {
 	file     *excelize.File
 	date1904 bool
+	kinds    map[int]kind // of the numbers with each style
 }
 
 // Open reads a workbook of the given size.
@@ -45,21 +46,17 @@ func Open(r io.ReaderAt, size int64) (*Book, error) {
 		return nil, fmt.Errorf("%w (%w)", errFormat, err)
 	}
 
-	b := &Book{file: file}
+	b := &Book{file: file, kinds: map[int]kind{}}
 	properties, err := file.GetWorkbookProps()
-	if err == nil {
-		b.date1904 = properties.Date1904 != nil && *properties.Date1904
-		err = markTimeStyles(file)
-	}
 	if err != nil {
 		b.Close()
 		return nil, fmt.Errorf("%w (%w)", errFormat, err)
 	}
+	b.date1904 = properties.Date1904 != nil && *properties.Date1904
 	return b, nil
 }
 
-// verify checks the size, the checksums and the kind of a workbook. The library would read a damaged sheet up to the damage,
-// without an error.
+// verify checks the size, the checksums and the kind of a workbook.
 func verify(r io.ReaderAt, size int64) error {
 	archive, err := zip.NewReader(r, size)
 	if err != nil {
@@ -113,7 +110,7 @@ func (b *Book) Choose(wanted []string) (sheets []string, _ error) {
 		isVisible, err := b.file.GetSheetVisible(sheet)
 		hasCell := false
 		if err == nil && isVisible {
-			err = b.eachRow(sheet, func(values, _ []string) bool {
+			err = b.eachRow(sheet, func(values []string) bool {
 				hasCell = len(values) > 0
 				return !hasCell
 			})
@@ -134,24 +131,20 @@ func (b *Book) Choose(wanted []string) (sheets []string, _ error) {
 	return nil, fmt.Errorf("the workbook has the sheets %.64q: choose one with --sheet NAME, or repeat that flag for several", sheets)
 }
 
-// eachRow calls visit for each row of a sheet, until it returns false. The library does not tell the type of a cell in
-// a stream, so eachRow reads the sheet twice at once: for the stored values, and for the texts that their styles show.
-func (b *Book) eachRow(sheet string, visit func(values, shown []string) bool) (err error) {
-	var streams [2]*excelize.Rows
-	for i := range streams {
-		if streams[i], err = b.file.Rows(sheet); err != nil {
-			return fmt.Errorf("sheet %q: %w", sheet, err)
-		}
-		defer func() { err = cmp.Or(err, streams[i].Close()) }()
+// eachRow calls visit with the stored values of each row of a sheet, until it returns false.
+func (b *Book) eachRow(sheet string, visit func(values []string) bool) (err error) {
+	rows, err := b.file.Rows(sheet)
+	if err != nil {
+		return fmt.Errorf("sheet %q: %w", sheet, err)
 	}
+	defer func() { err = cmp.Or(err, rows.Close()) }()
 
-	for streams[0].Next() && streams[1].Next() {
-		values, valueErr := streams[0].Columns(excelize.Options{RawCellValue: true})
-		shown, shownErr := streams[1].Columns()
-		if err := cmp.Or(valueErr, shownErr); err != nil {
+	for rows.Next() {
+		values, err := rows.Columns(excelize.Options{RawCellValue: true})
+		if err != nil {
 			return fmt.Errorf("sheet %q: %w", sheet, err)
 		}
-		if !visit(values, shown) {
+		if !visit(values) {
 			break
 		}
 	}
@@ -160,27 +153,28 @@ func (b *Book) eachRow(sheet string, visit func(values, shown []string) bool) (e
 
 // CSV returns a sheet as CSV, with one record for each row. A zero format.Delimiter means a comma.
 func (b *Book) CSV(ctx context.Context, sheet string, format csvformat.Format) (io.Reader, error) {
+	// This loads the shared texts, which readShape checks.
+	if err := b.eachRow(sheet, func(values []string) bool { return len(values) == 0 }); err != nil {
+		return nil, err
+	}
+	shape, err := b.readShape(ctx, sheet)
+	if err != nil {
+		return nil, fmt.Errorf("sheet %q: %w", sheet, err)
+	}
+
 	type row struct{ end, cells int }
 	var rows []row
 	format.Delimiter = cmp.Or(format.Delimiter, ',')
 	w := &csvformat.Writer{Format: format}
 	width := 1
-	isTooLarge := func() bool { return len(w.Bytes) > MaxBytes || len(rows)*width > MaxBytes }
-
-	err := b.eachRow(sheet, func(values, shown []string) bool {
-		for i, value := range values {
-			if i < len(shown) {
-				b.writeCell(w, value, shown[i])
-			} else {
-				writeText(w, value)
-			}
-		}
-		w.EndRecord()
-		rows = append(rows, row{len(w.Bytes), max(len(values), 1)})
-		width = max(width, len(values))
-		return !isTooLarge() && ctx.Err() == nil
+	err = b.eachRow(sheet, func(values []string) bool {
+		cells := shape.cellsOf(len(rows)+1, values)
+		b.writeRow(w, cells)
+		rows = append(rows, row{len(w.Bytes), max(len(cells), 1)})
+		width = max(width, len(cells))
+		return len(w.Bytes) <= MaxBytes && ctx.Err() == nil
 	})
-	if err == nil && isTooLarge() {
+	if err == nil && len(w.Bytes) > MaxBytes {
 		err = ErrTooLarge
 	}
 	if err := cmp.Or(err, ctx.Err()); err != nil {

@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -54,8 +55,9 @@ func TestCells(t *testing.T) {
 		{1234.5678, `#,##0.0 "kWh"`, false, "1234.5678"},
 		{1.5, `0.0\ "days"`, false, "1.5"},
 		{0.45, 9, false, "0.45"},
-		{1.315, 0, false, "1.3150"},
-		{true, 0, false, "TRUE"},
+		{"1.100", 0, false, "1.100"},
+		{12.5, "0.0 m/h", false, "12.5"},
+		{true, 0, false, "true"},
 		{"007", 14, false, "007"},
 		{"46095", 14, false, "46095"},
 		{"date", 0, false, "date"},
@@ -111,7 +113,7 @@ func TestLargeWorkbookIsRefused(t *testing.T) {
 
 	sparse := excelize.NewFile()
 	vtest.Must(t, errors.Join(sparse.SetCellValue(sheet, "XFD1", 1), sparse.SetCellValue(sheet, "A20000", 1)))
-	if _, err := convert(t, sparse, csvformat.Format{}); !errors.Is(err, ErrTooLarge) {
+	if _, err := convert(t, sparse, csvformat.Format{}); !strings.Contains(fmt.Sprint(err), "20000 rows and 16384 columns") {
 		t.Errorf("two distant cells: got %v", err)
 	}
 }
@@ -122,31 +124,56 @@ func FuzzSheet(tf *testing.F) {
 	f.Mutations = 200
 	f.Add(`<row r="1"><c r="A1" s="1"><v>46095.5</v></c><c t="s"><v>0</v></c><c t="d" s="1"><v>2026-03-14T08:00:00Z</v></c></row>`, "[h]:mm")
 	f.Fuzz(func(t *testing.T, rows, code string) {
-		book := excelize.NewFile()
-		if _, err := book.NewStyle(&excelize.Style{CustomNumFmt: &code}); err != nil {
-			return
-		}
-		vtest.Must(t, book.SetCellValue(sheet, "A1", "text"))
-		saved, err := book.WriteToBuffer()
-		vtest.Must(t, err)
-		original, err := zip.NewReader(bytes.NewReader(saved.Bytes()), int64(saved.Len()))
-		vtest.Must(t, err)
-
-		var changed bytes.Buffer
-		archive := zip.NewWriter(&changed)
-		for _, member := range original.File {
-			if !strings.HasSuffix(member.Name, "sheet1.xml") {
-				vtest.Must(t, archive.Copy(member))
-				continue
-			}
-			w, err := archive.Create(member.Name)
-			vtest.Must(t, err)
-			_, err = io.WriteString(w, "<worksheet><sheetData>"+rows+"</sheetData></worksheet>")
-			vtest.Must(t, err)
-		}
-		vtest.Must(t, archive.Close())
-		if text, err := convertBytes(t, changed.Bytes(), csvformat.Format{}); err == nil && !strings.HasSuffix(text, "\n") {
+		if text, err := convertXML(t, "<sheetData>"+rows+"</sheetData>", code); err == nil && !strings.HasSuffix(text, "\n") {
 			t.Errorf("got %q", text)
 		}
 	})
+}
+
+// convertXML converts a sheet with the given content. Style 1 has the number format code, and there is one shared text.
+func convertXML(t *testing.T, content, code string) (string, error) {
+	book := excelize.NewFile()
+	if _, err := book.NewStyle(&excelize.Style{CustomNumFmt: &code}); err != nil {
+		return "", err
+	}
+	vtest.Must(t, book.SetCellValue(sheet, "A1", "text"))
+	saved, err := book.WriteToBuffer()
+	vtest.Must(t, err)
+	original, err := zip.NewReader(bytes.NewReader(saved.Bytes()), int64(saved.Len()))
+	vtest.Must(t, err)
+
+	var changed bytes.Buffer
+	archive := zip.NewWriter(&changed)
+	for _, member := range original.File {
+		if !strings.HasSuffix(member.Name, "sheet1.xml") {
+			vtest.Must(t, archive.Copy(member))
+			continue
+		}
+		w, err := archive.Create(member.Name)
+		vtest.Must(t, err)
+		_, err = io.WriteString(w, "<worksheet>"+content+"</worksheet>")
+		vtest.Must(t, err)
+	}
+	vtest.Must(t, archive.Close())
+	return convertBytes(t, changed.Bytes(), csvformat.Format{})
+}
+
+func TestShapeOfSheet(t *testing.T) {
+	const name, one = `<c t="s"><v>0</v></c>`, `<c><v>1</v></c>`
+	data := func(rows ...string) string {
+		return "<sheetData><row>" + strings.Join(rows, "</row><row>") + "</row></sheetData>"
+	}
+	for content, want := range map[string]string{
+		data(name+one+one, `<c r="C2"><v>2</v></c>`) + `<mergeCell ref="A1:A2"/><mergeCell ref="B1:B2"/>`: "text,1,1\ntext,,2\n",
+		data(`<c s="1"><v>46095</v></c><c s="1"><v>0.5</v></c>`):                                          "2026-03-14,12:00:00\n",
+		data(one + `<c><f>A1*2</f><v>2</v></c><c t="str"><f>""</f><v></v></c>`):                           "1,2,\n",
+		data(one + `<c r="B1"><f>A1*2</f><v/></c>`):                                                       "B1 has no saved result",
+		data(one, `<c t="s"><v>7</v></c>`):                                                                "is damaged",
+		data(one, one)[:50]:                                                                               "is damaged",
+		`<sheetData><row r="2">` + one + `</row><row r="1">` + one + `</row></sheetData>`:                 "is damaged",
+	} {
+		if got, err := convertXML(t, content, "yyyy-mm-dd hh:mm"); !strings.Contains(fmt.Sprint(got, err), want) {
+			t.Errorf("%s: got %q and %v, want %q", content, got, err, want)
+		}
+	}
 }

@@ -10,7 +10,7 @@ const byteOrderMark = '\ufeff';
 const formula = /^(?=[' ]*[=+\-@\t\r])/;
 
 // A spreadsheet that expects the other delimiter ignores the quotes, and starts a cell within the text.
-const innerFormula = /[,;\n](?=[' "]*[=+\-@\t\r])/g;
+const innerFormula = /[,;\t\r\n](?=[' "]*[=+\-@\t\r])/g;
 
 /**
  * Returns the text of the file, and the number of texts that got an apostrophe. Numbers never get one.
