@@ -62,7 +62,7 @@ func usableMemory(root string) int64 {
 	limit := configuredHeapLimit
 	var data unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_DATA, &data) == nil {
-		limit = int64(min(uint64(limit), data.Cur))
+		limit = int64(min(uint64(limit), usableOfDataLimit(data.Cur)))
 	}
 	if n, ok := memTotal(filepath.Join(root, "proc/meminfo")); ok {
 		limit = min(limit, n)
@@ -79,6 +79,10 @@ func usableMemory(root string) int64 {
 	}
 	return limit
 }
+
+// usableOfDataLimit returns the memory that fits into a data limit. That limit counts addresses, which the runtime never
+// returns. Arrays that grow leave gaps that are too small for their successors, so the addresses exceed the heap by half.
+func usableOfDataLimit(addresses uint64) uint64 { return addresses / 3 * 2 }
 
 // memTotal returns the machine's memory in bytes from a file in /proc/meminfo format.
 func memTotal(file string) (int64, bool) {

@@ -20,7 +20,7 @@ import (
 // of different columns at one timestamp add up, so the leader reads the stored rows first.
 
 func hasText(rows *col.Rows) bool {
-	return slices.ContainsFunc(rows.Columns, func(c col.Values) bool { return len(c.Data) > 0 })
+	return slices.ContainsFunc(rows.Columns, func(c col.Values) bool { return c.TextBytes() > 0 })
 }
 
 // submitWideRows is submit for an insert that could make a row too large. Such inserts take turns, so
@@ -88,7 +88,7 @@ func (s rowSizes) addNew(t *op.TableRows) {
 	from, to := t.Span()
 	for i := range t.Rows.Columns {
 		c := &t.Rows.Columns[i]
-		for row := from; row < min(to, len(c.Ends)); row++ {
+		for row := from; row < to && c.HasTexts(); row++ {
 			if t.SkipNulls && c.Nulls.Get(row) {
 				continue
 			}

@@ -113,13 +113,13 @@ func (r *payloadReader) readTexts(v *col.Values, rows int) {
 		r.Fail(unpack.ErrShort)
 		return
 	}
-	v.Ends = make([]uint32, rows)
+	ends := make([]uint32, rows)
 	end := uint64(0)
-	for i := range v.Ends {
+	for i := range ends {
 		end += r.UpTo(maxUncompressedBytes)
-		v.Ends[i] = uint32(min(end, math.MaxUint32))
+		ends[i] = uint32(min(end, math.MaxUint32))
 	}
-	v.Data = append([]byte(nil), r.Bytes(end)...)
+	v.SetTexts(ends, append([]byte(nil), r.Bytes(end)...))
 }
 
 // appendFloats appends list as scaled integers if that is lossless, and as 64-bit floats otherwise.

@@ -78,14 +78,12 @@ type Values struct {
 	Column
 	Ints   []int64
 	Floats []float64
-	Ends   []uint32 // value i is Data[Ends[i-1]:Ends[i]]; value 0 starts at 0
-	Data   []byte
 	Nulls  Bitmap // the rows that are NULL; empty if there are none
 
-	// Codes is a dictionary encoding of a StoreBytes column, beside the texts themselves: rows with
-	// equal codes have equal values, or are all NULL. It lets a query work once for each code. It is
-	// valid only if HasCodes is true, so appending a value without a code invalidates it.
-	Codes []uint8
+	// These fields hold texts, plain or as a dictionary; see texts.go.
+	ends  []uint32 // entry i is data[ends[i-1]:ends[i]]; entry 0 starts at 0
+	data  []byte
+	codes []uint8 // row i has entry codes[i]; if it is empty, row i has entry i
 
 	// Memory, if set, allocates the slices. They must then grow only through it, or through the
 	// methods of Values, which panic as package alloc describes.
@@ -93,18 +91,11 @@ type Values struct {
 }
 
 // Len returns the number of values, including NULLs.
-func (v *Values) Len() int { return max(len(v.Ints), len(v.Floats), len(v.Ends)) }
-
-// HasCodes reports whether v has values, and a code for each.
-func (v *Values) HasCodes() bool { return len(v.Codes) > 0 && len(v.Codes) == len(v.Ends) }
-
-// Bytes returns value i of a StoreBytes column. The slice is valid until v is modified.
-func (v *Values) Bytes(i int) []byte {
-	var start uint32
-	if i > 0 {
-		start = v.Ends[i-1]
+func (v *Values) Len() int {
+	if v.HasCodes() {
+		return len(v.codes)
 	}
-	return v.Data[start:v.Ends[i]]
+	return max(len(v.Ints), len(v.Floats), len(v.ends))
 }
 
 // Value returns value i of a column of any type.
@@ -121,32 +112,6 @@ func (v *Values) Value(i int) Value {
 		return Value{Type: v.Type, Text: string(v.Bytes(i))}
 	}
 	return Value{}
-}
-
-// AppendBytes appends a value to a column of StoreBytes.
-func (v *Values) AppendBytes(b []byte) {
-	v.Data = append(alloc.Grow(v.Memory, v.Data, len(b)), b...)
-	v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
-}
-
-// AppendText appends a value to a column of StoreBytes.
-func (v *Values) AppendText(s string) {
-	v.Data = append(alloc.Grow(v.Memory, v.Data, len(s)), s...)
-	v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
-}
-
-// AppendCopies appends n copies of a value to a column of StoreBytes.
-func (v *Values) AppendCopies(b []byte, n int) {
-	end := uint32(len(v.Data))
-	data := alloc.Extend(v.Memory, &v.Data, n*len(b))
-	for done := copy(data, b); done < len(data); {
-		done += copy(data[done:], data[:done])
-	}
-	ends := alloc.Extend(v.Memory, &v.Ends, n)
-	for i := range ends {
-		end += uint32(len(b))
-		ends[i] = end
-	}
 }
 
 // AppendInt appends a value to a column of StoreInts.
@@ -172,6 +137,9 @@ func (v *Values) appendNullBits(nulls Bitmap, from, to int) {
 
 // SetNull adds a row to v.Nulls.
 func (v *Values) SetNull(row int) {
+	if row < len(v.codes) {
+		v.expand()
+	}
 	v.Nulls = alloc.Grow(v.Memory, v.Nulls, row>>6+1-len(v.Nulls))
 	v.Nulls.Set(row)
 }
@@ -185,7 +153,8 @@ func (v *Values) AppendNull() {
 	case StoreFloats:
 		v.Floats = append(alloc.Grow(v.Memory, v.Floats, 1), 0)
 	default:
-		v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
+		v.Expand()
+		v.ends = append(alloc.Grow(v.Memory, v.ends, 1), uint32(len(v.data)))
 	}
 }
 
@@ -203,9 +172,10 @@ func (v *Values) AppendNulls(n int) {
 	case StoreFloats:
 		clear(alloc.Extend(v.Memory, &v.Floats, n))
 	default:
-		ends := alloc.Extend(v.Memory, &v.Ends, n)
+		v.Expand()
+		ends := alloc.Extend(v.Memory, &v.ends, n)
 		for i := range ends {
-			ends[i] = uint32(len(v.Data))
+			ends[i] = uint32(len(v.data))
 		}
 	}
 }
@@ -226,7 +196,9 @@ func (v *Values) AppendValue(x Value) {
 
 // Append appends values [from, to) of src, which must have the same type.
 func (v *Values) Append(src *Values, from, to int) {
-	v.appendNullBits(src.Nulls, from, to)
+	if len(src.Nulls) > 0 {
+		v.appendNullBits(src.Nulls, from, to)
+	}
 	switch v.Type.Storage() {
 	case StoreInts:
 		v.Ints = append(alloc.Grow(v.Memory, v.Ints, to-from), src.Ints[from:to]...)
@@ -239,32 +211,20 @@ func (v *Values) Append(src *Values, from, to int) {
 	}
 }
 
-func (v *Values) appendTexts(src *Values, from, to int) {
-	if from >= to {
-		return
-	}
-	if len(v.Ends) == 0 && src.HasCodes() {
-		v.Codes = append(alloc.Grow(v.Memory, v.Codes, to-from), src.Codes[from:to]...)
-	}
-	start := src.Ends[from] - uint32(len(src.Bytes(from)))
-	shift := uint32(len(v.Data)) - start // modulo 2^32
-	data := src.Data[start:src.Ends[to-1]]
-	v.Data = append(alloc.Grow(v.Memory, v.Data, len(data)), data...)
-	ends := alloc.Extend(v.Memory, &v.Ends, to-from)
-	for i, end := range src.Ends[from:to] {
-		ends[i] = end + shift
-	}
-}
-
 // Reset empties v and keeps its column and its memory.
 func (v *Values) Reset() {
-	v.Ints, v.Floats, v.Ends, v.Data = v.Ints[:0], v.Floats[:0], v.Ends[:0], v.Data[:0]
-	v.Nulls, v.Codes = v.Nulls[:0], v.Codes[:0]
+	v.Ints, v.Floats, v.ends, v.data = v.Ints[:0], v.Floats[:0], v.ends[:0], v.data[:0]
+	v.Nulls, v.codes = v.Nulls[:0], v.codes[:0]
+}
+
+// PlainBytes returns the size of the values of v without a dictionary, as in a message.
+func (v *Values) PlainBytes() int64 {
+	return 8*int64(len(v.Ints)+len(v.Floats)+len(v.Nulls)) + 4*int64(max(len(v.ends), len(v.codes))) + int64(v.TextBytes())
 }
 
 // Size returns the bytes that the slices of v occupy.
 func (v *Values) Size() int64 {
-	return 8*int64(cap(v.Ints)+cap(v.Floats)+cap(v.Nulls)) + 4*int64(cap(v.Ends)) + int64(cap(v.Data)+cap(v.Codes))
+	return 8*int64(cap(v.Ints)+cap(v.Floats)+cap(v.Nulls)) + 4*int64(cap(v.ends)) + int64(cap(v.data)+cap(v.codes))
 }
 
 func (v *Values) grow(capacity int) {
@@ -274,7 +234,7 @@ func (v *Values) grow(capacity int) {
 	case StoreFloats:
 		v.Floats = make([]float64, 0, capacity)
 	case StoreBytes:
-		v.Ends = make([]uint32, 0, capacity)
+		v.ends = make([]uint32, 0, capacity)
 	}
 }
 

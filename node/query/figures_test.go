@@ -377,14 +377,43 @@ func checkModelQuery(t *testing.T, e *Engine, q modelQuery, tables []*modelTable
 	}
 }
 
-// Each window without rows takes memory, so a long gap in short windows must end with an error.
+// The memory of a query follows its result, and not its tables times its windows.
 func TestFiguresKeepMemoryBudget(t *testing.T) {
 	t.Parallel()
+	const meters, windows = 400, 3000
+	_, e := newHostPair(t, 32<<20, 0)
+	for m := range meters {
+		var rows strings.Builder
+		for w := 0; w <= windows; w += 3 {
+			fmt.Fprintf(&rows, "(%d, %d, 'a')", start+int64(w), w)
+		}
+		run(t, e, fmt.Sprintf("INSERT INTO m%d USING st TAGS (9) VALUES %s", m, &rows))
+	}
+	for _, call := range []string{"INCREASE(v)", "HELD_MAX(v >= 0 AND s = 'a', 1d)"} {
+		lines, _, err := queryAll(t, e, fmt.Sprintf("SELECT SUM(%s) FROM st WHERE ts >= %d AND ts < %d INTERVAL(1a)", call, start, start+windows))
+		if err != nil || len(lines) != windows || slices.ContainsFunc(lines, func(s string) bool { return s != "4e+02" }) {
+			t.Errorf("%s: got %d rows that begin with %q, %v", call, len(lines), lines[:min(3, len(lines))], err)
+		}
+	}
+
+	_, _, err := queryAll(t, e, "SELECT tbname, HELD_MAX(v, 1d) AS top FROM st PARTITION BY tbname INTERVAL(1a) ORDER BY top")
+	if err == nil || !strings.Contains(err.Error(), "statementMemory") {
+		t.Errorf("got %v for a result that does not fit, want an error about memory", err)
+	}
+}
+
+// A LIMIT reaches the windows of a subquery, which is how a view is planned.
+func TestLimitReachesWindows(t *testing.T) {
+	t.Parallel()
 	_, e := newHostPair(t, 16<<20, 0)
-	run(t, e, fmt.Sprintf("INSERT INTO c VALUES (%d, 1, 'a') (%d, 2, 'b')", start, start+3_000_000))
-	for _, call := range []string{"INCREASE(v)", "HELD_TOTAL(v > 0 AND s = 'a', 1d)", "SUM(HELD_LONGEST(v, 1d))"} {
-		if _, _, err := queryAll(t, e, "SELECT "+call+" FROM c INTERVAL(1a)"); err == nil || !strings.Contains(err.Error(), "statementMemory") {
-			t.Errorf("%s: got %v, want an error about memory", call, err)
+	for m := range 3 {
+		run(t, e, fmt.Sprintf("INSERT INTO m%d USING st TAGS (9) VALUES (%d, 10, 'a')", m, start))
+	}
+	const windows = "SELECT _wstart AS ts, SUM(HELD_AVG(v, 2d)) AS kw FROM st INTERVAL(1a)"
+	for _, from := range []string{windows, "SELECT * FROM (" + windows + ")"} {
+		lines, _, err := queryAll(t, e, "SELECT kw FROM ("+from+") LIMIT 100 OFFSET 7")
+		if err != nil || !slices.Equal(lines, slices.Repeat([]string{"3e+01"}, 100)) {
+			t.Errorf("%s: got %q, %v", from, lines, err)
 		}
 	}
 }

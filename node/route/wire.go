@@ -94,10 +94,11 @@ func AppendColumn(b []byte, v *col.Values) []byte {
 	for _, f := range v.Floats {
 		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(f))
 	}
-	for _, end := range v.Ends {
+	ends, data := v.Texts()
+	for _, end := range ends {
 		b = binary.LittleEndian.AppendUint32(b, end)
 	}
-	return append(b, v.Data...)
+	return append(b, data...)
 }
 
 // ColumnInto decodes a column, reusing the buffers of v.
@@ -142,15 +143,16 @@ func (r *Reader) readTexts(v *col.Values, rows int) {
 	if r.Err() != nil {
 		return
 	}
-	v.Ends = slices.Grow(v.Ends, rows)[:rows]
+	ends, data := v.Texts() // empty, with the memory of an earlier use
+	ends = slices.Grow(ends, rows)[:rows]
 	last := uint32(0)
-	for i := range v.Ends {
-		v.Ends[i] = binary.LittleEndian.Uint32(b[4*i:])
-		if v.Ends[i] < last {
+	for i := range ends {
+		ends[i] = binary.LittleEndian.Uint32(b[4*i:])
+		if ends[i] < last {
 			r.Reject("string offsets overlap")
 			return
 		}
-		last = v.Ends[i]
+		last = ends[i]
 	}
-	v.Data = append(v.Data, r.Bytes(uint64(last))...)
+	v.SetTexts(ends, append(data, r.Bytes(uint64(last))...))
 }

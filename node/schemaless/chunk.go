@@ -129,7 +129,7 @@ func (c *chunk) keepSpareLayouts() {
 		return
 	}
 	c.spare = slices.Delete(c.spare, 0, len(c.spare))
-	hasLongText := func(v col.Values) bool { return cap(v.Data) > maxSpareTextBytes }
+	hasLongText := func(v col.Values) bool { return v.Type.Storage() == col.StoreBytes && v.Size() > maxSpareTextBytes }
 	for _, l := range c.sent {
 		small := l.rows != nil && len(l.columns) <= maxSpareFields && l.points <= maxSparePoints
 		if small && !c.lent && !slices.ContainsFunc(l.rows.Columns, hasLongText) {

@@ -351,7 +351,8 @@ func FuzzSingleRow(tf *testing.F) {
 		f.Add([]byte{plainRow | flagNulls, 1, 9, nulls, 1, 0})
 	}
 	valuesOf := func(c []col.Values) string {
-		return fmt.Sprint(c[0].Ints, c[1].Floats, string(c[2].Data), c[0].Nulls, c[1].Nulls, c[2].Nulls)
+		_, texts := c[2].Texts()
+		return fmt.Sprint(c[0].Ints, c[1].Floats, string(texts), c[0].Nulls, c[1].Nulls, c[2].Nulls)
 	}
 	f.Fuzz(func(t *testing.T, block []byte) {
 		head := Header{HasRowVersions: true, timesBytes: 1} // left over from an earlier block
@@ -415,13 +416,13 @@ func TestDictionaryCodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	v, byCode := &got.Columns[0], map[uint8]col.Value{}
-	for row, code := range v.Codes {
+	for row, code := range v.Codes() {
 		if other, seen := byCode[code]; seen && other != v.Value(row) {
 			t.Errorf("code %d stands for %s and %s", code, other.SQL(), v.Value(row).SQL())
 		}
 		byCode[code] = v.Value(row)
 	}
 	if !v.HasCodes() || len(byCode) != len(values) {
-		t.Errorf("%d rows have %d different codes", len(v.Codes), len(byCode))
+		t.Errorf("%d rows have %d different codes", len(v.Codes()), len(byCode))
 	}
 }

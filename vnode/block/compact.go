@@ -173,8 +173,7 @@ func (dec *Decoder) decodeIntsIn(d *unpack.Reader, dst []int64, need rowRange) {
 		decodePackedInts(d, form, dst, need)
 		return
 	}
-	if !dec.dir.compact || len(dst) < minCompactValues || dec.lists.depth == maxListDepth {
-		d.Invalid("unexpected form of a list of integers")
+	if !dec.mayNest(d, len(dst)) {
 		return
 	}
 	inner := dec.lists.enter(len(dst))
@@ -197,21 +196,57 @@ func (dec *Decoder) decodeIntsIn(d *unpack.Reader, dst []int64, need rowRange) {
 
 // decodeSparse decodes the output of appendSparse, after its first byte. inner is as long as dst.
 func (dec *Decoder) decodeSparse(d *unpack.Reader, dst, inner []int64) {
-	common, n := d.Varint(), d.UpTo(uint64(len(dst)/2))
-	if d.Err() != nil {
-		return
-	}
-	distances, others := inner[:n], inner[n:2*n]
-	dec.decodeInts(d, distances)
-	dec.decodeInts(d, others)
+	common, positions, others := dec.readSparse(d, inner)
 	fillSequence(dst, common, 0)
-	at := 0
-	for i, distance := range distances {
-		if uint64(distance) >= uint64(len(dst)-at) {
-			d.Invalid("position out of range in a sparse list")
-			return
-		}
-		at += int(distance)
+	for i, at := range positions {
 		dst[at] = others[i]
 	}
+}
+
+// decodeSparseDeltas fills dst[1:] from dst[0] and their differences in the sparse form. Between two
+// other differences the values are a sequence, as are those of a state or of regular timestamps.
+func (dec *Decoder) decodeSparseDeltas(d *unpack.Reader, dst []int64) {
+	if d.Byte(); !dec.mayNest(d, len(dst)-1) {
+		return
+	}
+	common, positions, others := dec.readSparse(d, dec.lists.enter(len(dst)-1))
+	defer dec.lists.leave()
+	done := 1
+	for i, at := range positions {
+		if int(at) >= done {
+			fillSequence(dst[done:at+1], dst[done-1]+common, common)
+		}
+		dst[at+1], done = dst[at]+others[i], int(at)+2
+	}
+	fillSequence(dst[done:], dst[done-1]+common, common)
+}
+
+// readSparse returns the parts of a sparse list of len(inner) values. They use the memory of inner.
+func (dec *Decoder) readSparse(d *unpack.Reader, inner []int64) (common int64, positions, others []int64) {
+	common, n := d.Varint(), d.UpTo(uint64(len(inner)/2))
+	if d.Err() != nil {
+		return 0, nil, nil
+	}
+	positions, others = inner[:n], inner[n:2*n]
+	dec.decodeInts(d, positions)
+	dec.decodeInts(d, others)
+	at := 0
+	for i, distance := range positions {
+		if uint64(distance) >= uint64(len(inner)-at) {
+			d.Invalid("position out of range in a sparse list")
+			return 0, nil, nil
+		}
+		at += int(distance)
+		positions[i] = int64(at)
+	}
+	return common, positions, others
+}
+
+// mayNest reports whether a list of n integers may have one of the forms of this file, and otherwise fails d.
+func (dec *Decoder) mayNest(d *unpack.Reader, n int) bool {
+	if !dec.dir.compact || n < minCompactValues || dec.lists.depth == maxListDepth {
+		d.Invalid("unexpected form of a list of integers")
+		return false
+	}
+	return true
 }

@@ -1,10 +1,10 @@
 package block
 
 import (
+	"encoding/binary"
 	"math"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -103,7 +103,7 @@ func (dec *Decoder) DecodeRange(
 	if n == 0 {
 		return 0, 0, nil
 	}
-	return lo, lo + n, dec.decodeColumns(dst, versions, columns, want, rowRange{lo, lo + n})
+	return lo, lo + n, dec.decodeColumns(dst, nil, columns, want, rowRange{lo, lo + n})
 }
 
 // begin empties dst and versions, and parses the directory of the block if it has one.
@@ -143,20 +143,24 @@ func (dec *Decoder) lastRowFromDirectory(dst *col.Rows, h *Header, columns []col
 	return true
 }
 
-// decodeColumns fills the columns of dst, which has the timestamps of the block.
+// decodeColumns fills the columns of dst, which has the timestamps of the block. It skips the versions if they are nil.
 func (dec *Decoder) decodeColumns(dst *col.Rows, versions *RowVersions, columns []col.Column, want Projection, need rowRange) error {
 	rows := dst.Len()
 	for j, blockColumn := range want.From {
 		v := &dst.Columns[j]
 		if blockColumn < 0 || dec.dir.columns[blockColumn].codec == codecAbsent {
 			v.AppendNulls(rows)
-			clear(versions.EnsureCells(j, rows)) // the zero Version is Absent
+			if versions != nil {
+				clear(versions.EnsureCells(j, rows)) // the zero Version is Absent
+			}
 			continue
 		}
 		c := &dec.dir.columns[blockColumn]
 		d := unpack.Checked(c.body)
-		if c.hasCellVersions {
+		if c.hasCellVersions && versions != nil {
 			dec.decodeCellVersions(&d, versions.EnsureCells(j, rows))
+		} else if c.hasCellVersions {
+			dec.skipCellVersions(&d, rows)
 		}
 		if err := dec.decodeColumn(v, d, c, columns[blockColumn].Type, rows, need); err != nil {
 			return err
@@ -230,16 +234,7 @@ func (dec *Decoder) decodeColumn(v *col.Values, d unpack.Reader, c *ColumnHeader
 	}
 
 	if c.Nulls > 0 {
-		for i, octet := range d.Next((rows + 7) / 8) {
-			if octet == 0 {
-				continue
-			}
-			for bit := range 8 {
-				if octet&(1<<bit) != 0 && i*8+bit < rows {
-					v.Nulls.Set(i*8 + bit)
-				}
-			}
-		}
+		v.Nulls = decodeBitmap(v.Nulls, d.Next((rows+7)/8), rows)
 		if d.Err() == nil && countNulls(v.Nulls, 0, rows) != c.Nulls {
 			d.Invalid("NULL count does not match the column directory")
 		}
@@ -268,6 +263,19 @@ func (dec *Decoder) decodeColumn(v *col.Values, d unpack.Reader, c *ColumnHeader
 		dec.decodeTextColumn(&d, v, c.codec, rows, nonNull)
 	}
 	return d.End()
+}
+
+// decodeBitmap appends the first n bits of src to dst, which is empty.
+func decodeBitmap(dst col.Bitmap, src []byte, n int) col.Bitmap {
+	for ; len(src) > 0; n -= 64 {
+		var word [8]byte
+		src = src[copy(word[:], src):]
+		dst = append(dst, binary.LittleEndian.Uint64(word[:])&(1<<min(n, 64)-1))
+	}
+	for len(dst) > 0 && dst[len(dst)-1] == 0 {
+		dst = dst[:len(dst)-1]
+	}
+	return dst
 }
 
 func (dec *Decoder) decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8, need rowRange) {
@@ -395,40 +403,64 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *col.Values, codec uint
 	}
 }
 
-// decodeDictionary is decodeTextColumn for codecDictionary. It also sets v.Codes.
+// decodeDictionary is decodeTextColumn for codecDictionary. v gets the block's dictionary, and an entry for NULL.
 func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *col.Values, rows, nonNull int) {
-	texts := make([][]byte, d.ListLen(1))
-	for i := range texts {
-		texts[i] = d.Prefixed()
+	entries := d.ListLen(1)
+	for range entries {
+		v.AppendBytes(d.Prefixed())
 	}
-	indexes := dec.ints[:nonNull]
-	dec.decodeInts(d, indexes)
-
-	codes := alloc.Extend(v.Memory, &v.Codes, rows)
-	for row := 0; row < rows; {
-		if v.Nulls.Get(row) {
-			v.AppendBytes(nil)
-			codes[row] = math.MaxUint8
-			row++
-			continue
-		}
-
-		index, n := indexes[0], 0 // the next n rows have this index
-		for n < len(indexes) && indexes[n] == index && !v.Nulls.Get(row+n) {
-			codes[row+n] = uint8(index)
-			n++
-		}
-		if index < 0 || index >= int64(len(texts)) || int64(dec.expandedBytes)+int64(n-1)*int64(len(texts[index])) > maxTextBytes {
-			d.Invalid("dictionary index out of range, or decoded text too large")
-			return
-		}
-		v.AppendCopies(texts[index], n)
-		dec.expandedBytes += n * len(texts[index])
-		indexes, row = indexes[n:], row+n
+	dec.ints = Resize(dec.ints, rows)
+	indexes := dec.ints
+	dec.decodeInts(d, indexes[:nonNull])
+	var largest uint64
+	for _, index := range indexes[:nonNull] {
+		largest = max(largest, uint64(index))
+	}
+	if d.Err() != nil || nonNull > 0 && largest >= uint64(entries) {
+		v.Reset()
+		d.Invalid("dictionary index out of range")
+		return
 	}
 
-	if len(texts) > math.MaxUint8 { // the format allows that, although no encoder writes it
-		v.Codes = v.Codes[:0]
+	if nonNull < rows {
+		v.AppendBytes(nil)
+		spreadOverNulls(indexes, nonNull, v.Nulls)
+		for row := range min(rows, 64*len(v.Nulls)) {
+			if v.Nulls.Get(row) {
+				indexes[row] = int64(entries)
+			}
+		}
+	}
+
+	// The limit applies to the texts of all rows, because a later step may expand them.
+	ends, _ := v.Texts()
+	expanded := int64(dec.expandedBytes)
+	for _, index := range indexes {
+		expanded += int64(ends[index])
+		if index > 0 {
+			expanded -= int64(ends[index-1])
+		}
+	}
+	if expanded > maxTextBytes {
+		v.Reset()
+		d.Invalid("decoded text too large")
+		return
+	}
+	dec.expandedBytes = int(expanded)
+
+	if v.Entries() <= col.MaxCodes {
+		codes := v.MakeDictionary(rows)
+		for row, index := range indexes[:len(codes)] {
+			codes[row] = uint8(index)
+		}
+		return
+	}
+
+	// The format allows a larger dictionary, although no encoder writes one.
+	dictionary := *v
+	*v = col.Values{Column: v.Column, Nulls: v.Nulls, Memory: v.Memory}
+	for _, index := range indexes {
+		v.AppendBytes(dictionary.Entry(int(index)))
 	}
 }
 

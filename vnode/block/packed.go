@@ -167,11 +167,18 @@ func (dec *Decoder) decodeDeltasIn(d *unpack.Reader, dst []int64, first int64, n
 		fillSequence(dst[:need.hi], first, d.Varint())
 		return
 	}
+	if rest := d.Rest(); len(rest) > 0 && rest[0] == formSparse {
+		dec.decodeSparseDeltas(d, dst)
+		return
+	}
 	dec.decodeIntsIn(d, dst[1:], rowRange{0, max(need.hi-1, 0)})
 	prefixSums(dst[:need.hi])
 }
 
 func fillSequence(dst []int64, next, step int64) {
+	for ; len(dst) > 4; dst, next = dst[4:], next+4*step {
+		dst[0], dst[1], dst[2], dst[3] = next, next+step, next+2*step, next+3*step
+	}
 	for i := range dst {
 		dst[i] = next
 		next += step
@@ -298,6 +305,8 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 	i := 0
 	if width <= maxNarrowWidth {
 		i = unpackNarrow(dst, src, base, uint(width))
+	} else if width <= 2*maxNarrowWidth {
+		i = unpackPairs(dst, src, base, uint(width))
 	}
 
 	at := i * width
@@ -338,6 +347,19 @@ func unpackNarrow(dst []int64, src []byte, base int64, width uint) (n int) {
 		out[2] = base + int64(x&mask)
 		x >>= width
 		out[3] = base + int64(x&mask)
+	}
+	return n
+}
+
+// unpackPairs is like unpackNarrow, with two values per load.
+func unpackPairs(dst []int64, src []byte, base int64, width uint) (n int) {
+	width &= 31
+	mask := uint64(1)<<width - 1
+	for at := uint(0); n+4 <= len(dst) && at>>3+16 <= uint(len(src)); n, at = n+4, at+4*width {
+		in, out, second := (*[16]byte)(src[at>>3:]), (*[4]int64)(dst[n:]), at&7+2*width
+		x, y := binary.LittleEndian.Uint64(in[:])>>(at&7), binary.LittleEndian.Uint64(in[second>>3&7:])>>(second&7)
+		out[0], out[1] = base+int64(x&mask), base+int64(x>>width&mask)
+		out[2], out[3] = base+int64(y&mask), base+int64(y>>width&mask)
 	}
 	return n
 }

@@ -245,6 +245,14 @@ func (dec *Decoder) decodeCellVersions(d *unpack.Reader, cells []Version) {
 	}
 }
 
+// skipCellVersions consumes what decodeCellVersions does.
+func (dec *Decoder) skipCellVersions(d *unpack.Reader, rows int) {
+	dec.ints = Resize(dec.ints, rows)
+	for range 3 {
+		dec.decodeIntsIn(d, dec.ints, rowRange{})
+	}
+}
+
 func thirds(s []int64) (a, b, c []int64) {
 	n := len(s) / 3
 	return s[:n], s[n : 2*n], s[2*n:]

@@ -129,7 +129,7 @@ func copyReversed(dst, src *col.Rows, from, to int) {
 	slices.Reverse(dst.Timestamps)
 	for j := range dst.Columns {
 		d, c := &dst.Columns[j], &src.Columns[j]
-		if len(c.Nulls) > 0 || c.Type.Storage() == col.StoreBytes {
+		if c.Type.Storage() == col.StoreBytes {
 			for i := to - 1; i >= from; i-- {
 				d.Append(c, i, i+1)
 			}
@@ -138,5 +138,11 @@ func copyReversed(dst, src *col.Rows, from, to int) {
 		d.Append(c, from, to)
 		slices.Reverse(d.Ints)
 		slices.Reverse(d.Floats)
+		d.Nulls = d.Nulls[:0]
+		for i := from; i < min(to, 64*len(c.Nulls)); i++ {
+			if c.Nulls.Get(i) {
+				d.Nulls.Set(to - 1 - i)
+			}
+		}
 	}
 }

@@ -189,7 +189,7 @@ func (r *Reader) load(c *Cursor) error {
 	}
 	err := c.source.Load(&c.Block, &c.raw)
 	if err == nil {
-		c.Header, err = block.ParseHeader(c.Data)
+		err = c.Header.Parse(c.Data)
 	}
 	if err == nil && c.Header.Rows != c.Rows {
 		err = unpack.Corruptf("block has %d rows, but the index lists %d", c.Header.Rows, c.Rows)

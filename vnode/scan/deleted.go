@@ -104,7 +104,7 @@ func (p *DeletedPage) add(dst *col.Rows, c *Cursor, row int, upTo block.Version)
 	}
 	p.bytes += valueOverhead * (1 + len(dst.Columns))
 	for j := range dst.Columns {
-		if column := &dst.Columns[j]; len(column.Data) > 0 {
+		if column := &dst.Columns[j]; column.HasTexts() {
 			p.bytes += len(column.Bytes(at))
 		}
 	}

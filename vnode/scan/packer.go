@@ -116,7 +116,7 @@ func (b *Builder) AddIf(r RowRun, keep func(row int) bool) error {
 func (b *Builder) flushIfFull() error {
 	size := 8 * b.rows.Len() * len(b.rows.Columns)
 	for i := range b.rows.Columns {
-		size += len(b.rows.Columns[i].Data)
+		size += b.rows.Columns[i].TextBytes()
 	}
 	if b.rows.Len() < block.TargetRows && size < batchBytes {
 		return nil

@@ -63,7 +63,7 @@ func NewDisk(space func() (free, size uint64)) *Disk {
 	return d
 }
 
-// LimitIndexCache sets the memory for cached page lists. It must be called before the first store is opened.
+// LimitIndexCache sets the memory for cached page lists and index pages. It must be called before the first store is opened.
 func (d *Disk) LimitIndexCache(bytes int64) { d.pageLists.maxBytes = bytes }
 
 // free returns the free bytes on the disk and updates d.size.

@@ -10,19 +10,16 @@ import (
 // defaultPageListBytes is the limit of a new Disk's pageListCache. It covers about 60 million blocks.
 const defaultPageListBytes = 64 << 20
 
-// entryShare is the inverse of the part of that limit that decoded pages may take in addition.
-const entryShare = 4
-
 // A pageListCache holds the indexes of the row files that readers of a View have used, for all stores
 // of a host. Compaction and the other scans of whole files bypass it. A full cache evicts at random,
 // because a query over more files than fit would miss every time if the oldest were evicted.
 //
 // Queries visit tables by name, and files hold them by series. So consecutive tables rarely share a page, and
-// without the cache each of them would decode one.
+// without the cache each of them would decode one. Decoded pages get the room that the lists leave, and go first.
 //
 // A Reader keeps the lists that it uses, so an eviction never makes it read one twice.
 type pageListCache struct {
-	maxBytes int64
+	maxBytes int64 // of lists and decoded pages together
 
 	mu         sync.RWMutex
 	lists      map[*file]*fileIndex
@@ -48,7 +45,7 @@ func (c *pageListCache) get(f *file) *fileIndex {
 	return c.lists[f]
 }
 
-// put adds the page list of f, and then evicts lists until the cache has at most maxBytes.
+// put adds the page list of f, and then evicts until the cache has at most maxBytes.
 func (c *pageListCache) put(f *file, list []page) *fileIndex {
 	x := &fileIndex{list: list, pages: make([]atomic.Pointer[[]entry], len(list))}
 	c.mu.Lock()
@@ -56,13 +53,23 @@ func (c *pageListCache) put(f *file, list []page) *fileIndex {
 	c.removeLocked(f) // another reader may have added it
 	c.lists[f] = x
 	c.bytes += listBytes(list)
+	for _, other := range c.lists {
+		if c.entryBytes == 0 || c.hasRoomLocked(0) {
+			break
+		}
+		c.dropPagesLocked(other)
+	}
 	for other := range c.lists {
-		if c.bytes <= c.maxBytes {
+		if c.hasRoomLocked(0) {
 			break
 		}
 		c.removeLocked(other)
 	}
 	return x
+}
+
+func (c *pageListCache) hasRoomLocked(bytes int64) bool {
+	return c.bytes+c.entryBytes+bytes <= c.maxBytes
 }
 
 // maxEvictions bounds the files that one call of putPage looks at.
@@ -76,16 +83,15 @@ func (c *pageListCache) putPage(f *file, x *fileIndex, i int, entries []entry) {
 		return
 	}
 	bytes, tries := alloc.Size[entry](cap(entries)), 0
-	fits := func() bool { return c.entryBytes+bytes <= c.maxBytes/entryShare }
 	for _, other := range c.lists {
-		if tries++; fits() || tries > maxEvictions {
+		if tries++; c.hasRoomLocked(bytes) || tries > maxEvictions {
 			break
 		}
 		if other != x {
 			c.dropPagesLocked(other)
 		}
 	}
-	if fits() {
+	if c.hasRoomLocked(bytes) {
 		x.pages[i].Store(&entries)
 		x.entryBytes += bytes
 		c.entryBytes += bytes

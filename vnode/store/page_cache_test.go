@@ -81,3 +81,39 @@ func TestScanOfFilesKeepsNoPageLists(t *testing.T) {
 		}
 	}
 }
+
+func TestDecodedPagesGetTheRoomThatListsLeave(t *testing.T) {
+	const files = 4
+	disk := NewDisk(nil)
+	c, probe := &disk.pageLists, storeWithFiles(t, disk, 1)
+	_, err := countBlocks(probe)
+	probe.must(err)
+	oneList, onePage := c.bytes, c.entryBytes
+	probe.Close()
+	disk.LimitIndexCache(files*oneList + 2*onePage)
+	read := func(s *recordStore, wantLists, wantPages int) {
+		t.Helper()
+		if n, err := countBlocks(s); n != len(s.files) || err != nil {
+			t.Fatalf("got %d blocks, %v; want %d", n, err, len(s.files))
+		}
+		pages := 0
+		for _, x := range c.lists {
+			if x.pages[0].Load() != nil {
+				pages++
+			}
+		}
+		if len(c.lists) != wantLists || pages != wantPages || c.entryBytes != int64(pages)*onePage || !c.hasRoomLocked(0) {
+			t.Errorf("%d lists and %d pages take %d and %d of %d bytes; want %d lists and %d pages",
+				len(c.lists), pages, c.bytes, c.entryBytes, c.maxBytes, wantLists, wantPages)
+		}
+	}
+	first, second := storeWithFiles(t, disk, files), storeWithFiles(t, disk, 1)
+	read(first, files, 2)
+	read(first, files, 2)
+	read(second, files+1, 1)
+	first.Close()
+	second.Close()
+	if c.bytes != 0 || c.entryBytes != 0 {
+		t.Errorf("%d and %d bytes are cached for closed stores", c.bytes, c.entryBytes)
+	}
+}

@@ -114,6 +114,9 @@ func (q *querier) Select(_ context.Context, _ bool, bounds *storage.SelectHints,
 		h.window.Range = time.Millisecond
 	}
 	series, err := q.request.readSeries(q.ctx, matchers, bounds, h.Sampling)
+	if err == nil && h.aggregate != nil {
+		series, err = h.fold(q.ctx, q.request.kept.Allocator, series)
+	}
 	if err == nil {
 		q.selected[matchers[0]] = shapeOf(series)
 		q.unread--

@@ -30,6 +30,8 @@ const (
 type hint struct {
 	route.Sampling
 	window *parser.MatrixSelector // the argument of Function; nil for an instant selector
+
+	aggregate *parser.AggregateExpr // of the results of Function, if fold.go can compute it
 }
 
 // findHints returns the hints of a statement, by the first matcher of their selector.
@@ -63,6 +65,7 @@ func hintOf(s *parser.EvalStmt, selector *parser.VectorSelector, path []parser.N
 		if !ok {
 			return h, false
 		}
+		h.aggregate = aggregateAround(path[:len(path)-1])
 	}
 
 	// The engine has several special cases for @. The selector then has only one window to read anyway.

@@ -219,7 +219,7 @@ var windowFunctions = slices.DeleteFunc(slices.Sorted(maps.Keys(parser.Functions
 })
 
 func (g generator) vector(depth int) string {
-	switch kind := g.IntN(15); {
+	switch kind := g.IntN(20); {
 	case kind < 3:
 		return g.selector() + g.modifiers()
 	case kind == 3:
@@ -235,6 +235,9 @@ func (g generator) vector(depth int) string {
 	case kind == 8:
 		window := g.selector() + "[" + g.duration(100) + "] " + g.oneOf("anchored", "smoothed")
 		return g.oneOf("rate("+window+")", g.selector()+" smoothed")
+	case kind >= 15: // see fold.go
+		aggregate := g.oneOf("sum", "avg", "min", "max") + g.oneOf("", " by (n)", " without (n)", " by (__name__)")
+		return aggregate + "(" + g.oneOf("rate", g.oneOf(windowFunctions...)) + "(" + g.matrix(0) + "))"
 	}
 	return g.oneOf(windowFunctions...) + "(" + g.matrix(depth) + ")"
 }

@@ -307,6 +307,9 @@ func distinctSeries(all []tableSeries) []promql.Series {
 		}
 		list[i] = s.Series
 	}
-	slices.SortFunc(list, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
+	byLabels := func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) }
+	if !slices.IsSortedFunc(list, byLabels) {
+		slices.SortFunc(list, byLabels)
+	}
 	return list
 }

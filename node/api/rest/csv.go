@@ -163,6 +163,8 @@ func failCSV(w http.ResponseWriter, err error) {
 		status = http.StatusNotFound
 	case errors.Is(err, errNeedsChunks):
 		status = http.StatusHTTPVersionNotSupported
+	case f.Code == errcode.NoMemory, f.Code == errcode.QueryTimeout, f.Code == errcode.Killed: // the statement is valid
+		status = http.StatusServiceUnavailable
 	case isInvalid:
 		status = http.StatusBadRequest
 	case status == http.StatusOK:

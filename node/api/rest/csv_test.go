@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
@@ -42,6 +43,8 @@ func TestCSVRefusals(t *testing.T) {
 		{query: "q=SELECT+1", header: "Sec-Fetch-Site: none", err: meta.Errorf(errcode.Denied, "no grant"), status: 403, want: "no grant"},
 		{query: "q=SELECT+1", err: meta.Errorf(errcode.NoTable, "no table"), status: 404},
 		{query: "q=SELECT+1", err: meta.Errorf(errcode.CutOff, "no master"), status: 503},
+		{query: "q=SELECT+1", err: &sql.Error{Code: errcode.NoMemory, Text: "no memory"}, status: 503},
+		{query: "q=SELECT+1", err: &sql.Error{Code: errcode.QueryTimeout, Text: "too long"}, status: 503},
 	} {
 		runner, server := newTestServer(t, Config{})
 		runner.err = c.err

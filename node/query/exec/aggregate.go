@@ -60,7 +60,8 @@ func appendWindow(columns []col.Values, start, end int64) {
 }
 
 // Aggregate returns a row for each group, or several for a function such as TOP. Its columns are the
-// keys, WindowColumns and the results of the calls. Rows are sorted by key and then by window.
+// keys, WindowColumns and the results of the calls. Rows are sorted by key and then by window. With a Holding,
+// only the keys of its Order count.
 func Aggregate(in *Node, a *Aggregation) *Node {
 	keys := pick(in.Columns, a.Keys)
 	columns := slices.Concat(keys, WindowColumns)
@@ -80,16 +81,15 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 	}
 
 	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
-		t := newGroupTable(a, keys, m, m)
-		var h *holder
+		if a.OmitNull {
+			emit = omitNull(emit, len(keys)+len(WindowColumns))
+		}
+		out := newBuilder(m, columns, emit)
 		if a.Holding != nil {
-			h = newHolder(t, keys)
-			if err := h.readEdges(ctx); err != nil {
-				return err
-			}
-			in = h.carry(in)
+			return newHolder(a, keys, m, out).run(ctx, in)
 		}
 
+		t := newGroupTable(a, keys, m, m)
 		if err := in.Run(ctx, m, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
 			return err
 		}
@@ -98,16 +98,7 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 				return err
 			}
 		}
-		if h != nil {
-			if err := h.hold(ctx); err != nil {
-				return err
-			}
-		}
-
-		if a.OmitNull {
-			emit = omitNull(emit, len(keys)+len(WindowColumns))
-		}
-		return t.emitResults(ctx, newBuilder(m, columns, emit))
+		return t.emitResults(ctx, out)
 	}, inputs...)
 }
 
@@ -298,7 +289,7 @@ func (t *groupTable) assign(ctx context.Context, partition int64, b *Batch, from
 			from, err = t.assignPane(partition, b.Columns[t.Time].Ints[:to], from)
 		case t.Sequence != nil:
 			t.assignInSequence(partition, b, from)
-			from++
+			from = t.extendState(b, from+1, to)
 		default:
 			t.addRun(int32(partition), from, to)
 			from = to
@@ -463,13 +454,7 @@ func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
 // emitResults emits the output of Aggregate.
 func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
 	order, keys := t.sortedGroups(ctx), len(t.partitions.keys.Columns)
-	t.growAccumulators()
-	for _, acc := range t.accumulators {
-		if e, ok := acc.(expr.Extender); ok && t.Grid != nil {
-			t.extend(e, order)
-		}
-	}
-
+	t.complete(order)
 	if t.Calls[0].Function.MultiRow {
 		return t.emitRowsOfGroups(order, out)
 	}
@@ -490,6 +475,16 @@ func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
 		}
 	}
 	return nil
+}
+
+// complete follows the last row. sorted lists the groups by partition and window.
+func (t *groupTable) complete(sorted []int32) {
+	t.growAccumulators()
+	for _, acc := range t.accumulators {
+		if e, ok := acc.(expr.Extender); ok && t.Grid != nil {
+			t.extend(e, sorted)
+		}
+	}
 }
 
 // emitRowsOfGroups is emitResults for a function such as TOP. The rows of one group, each with its keys,

@@ -73,8 +73,7 @@ func keepRows(b *Batch, rows []int32) {
 // Bytes returns the size of the values in b.
 func Bytes(b *Batch) (n int64) {
 	for i := range b.Columns {
-		v := &b.Columns[i]
-		n += int64(8*(len(v.Ints)+len(v.Floats)+len(v.Nulls)) + 4*len(v.Ends) + len(v.Data))
+		n += b.Columns[i].PlainBytes()
 	}
 	return n
 }
@@ -83,7 +82,7 @@ func Bytes(b *Batch) (n int64) {
 func rowBytes(b *Batch, row int) (n int64) {
 	for i := range b.Columns {
 		n += 9 // a number or an offset, and a bit for NULL
-		if len(b.Columns[i].Ends) > 0 {
+		if b.Columns[i].HasTexts() {
 			n += int64(len(b.Columns[i].Bytes(row)))
 		}
 	}

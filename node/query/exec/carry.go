@@ -47,8 +47,8 @@ func (h *holder) carry(in *Node) *Node {
 			continue
 		}
 		calls = append(calls, &carriedCall{
-			HeldCall: c, memory: h.scratch, inputs: call.Inputs, last: alloc.Make[expr.Sample](h.scratch, len(c.Columns)),
-			filled: NewBatch(h.scratch, c.Columns), since: col.Values{Column: timeColumn, Memory: h.scratch},
+			HeldCall: c, memory: h.memory, inputs: call.Inputs, last: alloc.Make[expr.Sample](h.memory, len(c.Columns)),
+			filled: NewBatch(h.memory, c.Columns), since: col.Values{Column: timeColumn, Memory: h.memory},
 		})
 		call.Inputs = Indexes(len(columns), 2)
 		columns = append(columns, c.X.Column, timeColumn)

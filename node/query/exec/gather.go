@@ -35,8 +35,10 @@ const (
 )
 
 // Gather returns the rows of leaf from several leaders, which it queries in parallel. If the leaf
-// returns its rows in order, so does Gather.
-func Gather(leaf *Leaf, sources []Fetch) *Node {
+// returns its rows in order, so does Gather. The partial states of a leaf are in the order of its tables, and
+// byTable may name the columns that give that order.
+func Gather(leaf *Leaf, sources []Fetch, byTable ...SortKey) *Node {
+	order := slices.Concat(leaf.Order, byTable)
 	return NewNode("Scan", leaf.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		g := &gather{columns: leaf.Columns, memory: m, pageBytes: PageBytes, slots: make(chan struct{}, maxFetches)}
 		streams := make([]*stream, len(sources))
@@ -46,12 +48,12 @@ func Gather(leaf *Leaf, sources []Fetch) *Node {
 		ctx, cancel := context.WithCancel(ctx)
 		defer g.finish(ctx, slices.Clone(streams))
 		defer cancel()
-		merges := len(leaf.Order) > 0 && len(streams) > 1
+		merges := len(order) > 0 && len(streams) > 1
 		if merges || leaf.MergesTables || leaf.Aggregation != nil {
 			g.pageBytes = min(max(minPageBytes, sharedPageBytes/max(1, len(streams))), route.MaxPageBytes)
 		}
 		if merges {
-			return g.merge(ctx, streams, leaf.Order, emit)
+			return g.merge(ctx, streams, order, emit)
 		}
 		// Plain rows keep one order, so that LIMIT with OFFSET can page through them.
 		return g.concatenate(ctx, streams, leaf.Aggregation != nil || leaf.Reducer != nil || len(leaf.TopBy) > 0, emit)

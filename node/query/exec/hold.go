@@ -1,7 +1,9 @@
 package exec
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -13,6 +15,9 @@ import (
 
 // This file carries the values of the held functions and of INCREASE from each window to the next, and adds the
 // windows without rows in which a value is known. It runs on the coordinator.
+//
+// The tables arrive one after the other, and each is finished and emitted before its memory is needed for further ones.
+// A window without rows is emitted at once, and needs no memory.
 
 // Holding describes the calls of an Aggregation that have expr.Function.Holds. Each partition must lie within one table.
 type Holding struct {
@@ -21,6 +26,10 @@ type Holding struct {
 	// Edges find the nearest values outside Span. Each table has Slots places for them.
 	Edges []Edge
 	Slots int
+	// Order lists the keys by which the input is sorted. They identify a table.
+	Order []int
+	// Windows is the number of windows that are needed of each table; zero means all.
+	Windows int
 }
 
 // HeldCall is one call of a Holding.
@@ -42,29 +51,114 @@ type Edge struct {
 	IsAfter bool
 }
 
+// chunkGroups is the number of groups after which a holder finishes its tables, at the start of the next one.
+const chunkGroups = 4096
+
 // holder is the state of a Holding.
 type holder struct {
-	*groupTable
+	*Aggregation
+	memory     *alloc.Allocator
+	keys       []col.Column
 	keyColumns []int
-	tables     *keyTable       // the tables that have a row or a value in an edge
-	samples    [][]expr.Sample // the slots of each table; nil if it has no value
-	noSamples  []expr.Sample
-	holders    []expr.Holder // the accumulator of each call
-	arguments  []*Batch      // for each call with X, a buffer for one row of its input
+	order      []SortKey
+
+	tables    *keyTable       // those that have a row or a value in an edge, or are required
+	samples   [][]expr.Sample // the slots of each table; nil if it has no value
+	noSamples []expr.Sample
+	required  col.Bitmap // the tables that have a group in any case
+	waiting   []int32    // the tables that were known before the input and are not finished, in order
+	arguments []*Batch   // for each call with X, a buffer for one row of its input
+
+	// The tables that are not finished yet:
+	chunk   *groupTable
+	holders []expr.Holder // the accumulator of each call
+	spare   int32         // the group for a window without rows
+
+	out       *builder
+	outTables []int32 // for each row of out; its keys are added last
 }
 
-func newHolder(t *groupTable, keys []col.Column) *holder {
+func newHolder(a *Aggregation, keys []col.Column, m *alloc.Allocator, out *builder) *holder {
 	h := &holder{
-		groupTable: t, keyColumns: Indexes(0, len(keys)), tables: newKeyTable(t.memory, t.scratch, keys),
-		noSamples: alloc.Make[expr.Sample](t.scratch, t.Holding.Slots), arguments: alloc.Make[*Batch](t.scratch, len(t.Holding.Calls)),
+		Aggregation: a, memory: m, keys: keys, keyColumns: Indexes(0, len(keys)), tables: newKeyTable(m, m, keys), out: out,
+		noSamples: alloc.Make[expr.Sample](m, a.Holding.Slots), arguments: alloc.Make[*Batch](m, len(a.Holding.Calls)),
 	}
-	for i, c := range t.Holding.Calls {
-		h.holders = alloc.Append(t.scratch, h.holders, t.accumulators[c.Index].(expr.Holder))
+	for _, key := range a.Holding.Order {
+		h.order = append(h.order, SortKey{Column: key})
+	}
+	for i, c := range a.Holding.Calls {
 		if c.X != nil {
-			h.arguments[i] = NewBatch(t.scratch, slices.Concat(keys, []col.Column{timeColumn}, c.Columns))
+			h.arguments[i] = NewBatch(m, slices.Concat(keys, []col.Column{timeColumn}, c.Columns))
 		}
 	}
 	return h
+}
+
+// run emits the result for the rows or partial states of in.
+func (h *holder) run(ctx context.Context, in *Node) error {
+	if err := h.readEdges(ctx); err != nil {
+		return err
+	}
+	if h.Required != nil {
+		if err := h.Required.Run(ctx, h.memory, h.require); err != nil {
+			return err
+		}
+	}
+	h.waiting = SortedRows(ctx, h.memory, h.tables.keys, h.order)
+	in = h.carry(in)
+
+	chunkMemory := h.memory.Fork(ctx)
+	defer chunkMemory.Release()
+	h.beginChunk(chunkMemory)
+	tables, partition := splitter{memory: h.memory, keys: h.Keys}, int64(0)
+	err := in.Run(ctx, h.memory, func(b *Batch) error {
+		err := tables.split(b, func(from, to int, begins bool) error {
+			if begins && h.chunk.groupCount() >= chunkGroups {
+				if err := h.chunk.flush(ctx, b); err != nil {
+					return err
+				}
+				if err := h.finishChunk(ctx); err != nil {
+					return err
+				}
+				h.beginChunk(chunkMemory)
+			}
+			if begins {
+				partition = int64(h.chunk.partitionsOf(b, h.Keys, []int32{int32(from)})[0])
+			}
+			return h.chunk.assign(ctx, partition, b, from, to)
+		})
+		if err != nil {
+			return err
+		}
+		return h.chunk.flush(ctx, b)
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := h.finishChunk(ctx); err != nil {
+		return err
+	}
+	if err := h.finishWaiting(ctx, -1); err != nil {
+		return err
+	}
+	return h.flush()
+}
+
+func (h *holder) require(keys *Batch) error {
+	for row := range keys.Rows {
+		h.required.Set(h.tableOf(keys, h.keyColumns, row))
+	}
+	return nil
+}
+
+// beginChunk replaces h.chunk by an empty one. m must have no other user.
+func (h *holder) beginChunk(m *alloc.Allocator) {
+	m.Release()
+	h.chunk, h.holders = newGroupTable(h.Aggregation, h.keys, m, m), h.holders[:0]
+	for _, c := range h.Holding.Calls {
+		h.holders = append(h.holders, h.chunk.accumulators[c.Index].(expr.Holder))
+	}
 }
 
 var timeColumn = col.Column{Type: col.TypeTimestamp, Length: 8}
@@ -122,41 +216,50 @@ func (h *holder) addEdge(e Edge, b *Batch) {
 	}
 }
 
-// hold completes the calls, after all rows have been added.
-func (h *holder) hold(ctx context.Context) error {
-	h.growAccumulators()
-	windows := alloc.Make[[]int32](h.scratch, h.partitions.keys.Rows) // the groups of each partition
-	for order := h.sortedGroups(ctx); len(order) > 0; {
-		partition, n := h.group(order[0]).partition, 1
-		for n < len(order) && h.group(order[n]).partition == partition {
+// finishChunk emits the tables of h.chunk, all of whose rows have been added. Their groups are already in order.
+func (h *holder) finishChunk(ctx context.Context) error {
+	t := h.chunk
+	groups := rowNumbers(t.scratch, t.groupCount())
+	t.complete(groups)
+	h.spare = int32(len(groups))
+	for _, acc := range t.accumulators {
+		acc.Grow(len(groups) + 1)
+	}
+
+	for len(groups) > 0 {
+		partition, n := t.group(groups[0]).partition, 1
+		for n < len(groups) && t.group(groups[n]).partition == partition {
 			n++
 		}
-		windows[partition], order = order[:n], order[n:]
-	}
-
-	hasRows := alloc.Make[bool](h.scratch, len(h.samples))
-	for partition, groups := range windows {
-		table := h.tableOf(h.partitions.keys, h.keyColumns, partition)
-		if table < len(hasRows) {
-			hasRows[table] = true
-		}
-		h.begin(table, groups)
-		if err := h.holdPartition(ctx, int64(partition), groups); err != nil {
+		table := h.tableOf(t.partitions.keys, h.keyColumns, int(partition))
+		if err := h.finishWaiting(ctx, table); err != nil {
 			return err
 		}
-	}
-
-	// A table without rows is part of the result only if a call has a value for it.
-	for table := range hasRows {
-		if hasRows[table] {
-			continue
-		}
-		if h.begin(table, nil); !h.covers(h.Holding.Span.From) {
-			continue
-		}
-		partition := h.partitionsOf(h.tables.keys, h.keyColumns, []int32{int32(table)})[0]
-		if err := h.holdPartition(ctx, int64(partition), nil); err != nil {
+		h.begin(table, groups[:n])
+		if err := h.finishTable(ctx, table, groups[:n]); err != nil {
 			return err
+		}
+		groups = groups[n:]
+	}
+	return nil
+}
+
+// finishWaiting emits the tables without rows that precede next, or all of them if next is negative.
+func (h *holder) finishWaiting(ctx context.Context, next int) error {
+	for ; len(h.waiting) > 0; h.waiting = h.waiting[1:] {
+		table := int(h.waiting[0])
+		if next >= 0 && compareRows(h.order, h.tables.keys, table, h.tables.keys, next) > 0 {
+			break
+		}
+		if table == next {
+			continue
+		}
+
+		// Such a table is part of the result only if a call has a value for it.
+		if h.begin(table, nil); h.covers(h.Holding.Span.From) || h.required.Get(table) {
+			if err := h.finishTable(ctx, table, nil); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -199,41 +302,71 @@ func (h *holder) covers(ts int64) bool {
 	return ts < h.Holding.Span.To && slices.ContainsFunc(h.holders, func(c expr.Holder) bool { return c.Covers(ts) })
 }
 
-// holdPartition visits the windows of a partition in time order. groups are those that have rows.
-func (h *holder) holdPartition(ctx context.Context, partition int64, groups []int32) error {
-	span := h.Holding.Span
+// finishTable emits the windows of a table in time order. groups are those that have rows.
+func (h *holder) finishTable(ctx context.Context, table int, groups []int32) error {
+	t, span := h.chunk, h.Holding.Span
 	if h.Grid == nil {
-		h.holdGroup(int32(partition), span)
-		return cpu.Yield(ctx)
+		index := h.spare
+		if len(groups) > 0 {
+			index = groups[0]
+		}
+		return cmp.Or(h.finishWindow(table, index, group{}, span), cpu.Yield(ctx))
 	}
 
-	for at := span.From; ; {
-		nextHasRows := len(groups) > 0 && h.groups[groups[0]].start <= at
-		var index int32
-		switch {
+	const windowsPerYield = 256
+	for at, n := span.From, 0; n < cmp.Or(h.Holding.Windows, math.MaxInt); n++ {
+		index, window := h.spare, group{}
+		switch nextHasRows := len(groups) > 0 && t.groups[groups[0]].start <= at; {
 		case !nextHasRows && h.covers(at):
-			if err := h.seekPane(at); err != nil {
+			if err := t.seekPane(at); err != nil {
 				return err
 			}
-			index = h.groupOf(groupID{partition, h.pane.last})
+			window.start, window.end = t.pane.start, t.pane.end
 		case len(groups) > 0:
 			index, groups = groups[0], groups[1:]
+			window = t.groups[index]
 		default:
 			return nil
 		}
-		g := h.groups[index]
-		h.holdGroup(index, block.Range{From: max(g.start, span.From), To: min(g.end, span.To)})
-		at = g.end
-		if err := cpu.Yield(ctx); err != nil {
+
+		err := h.finishWindow(table, index, window, block.Range{From: max(window.start, span.From), To: min(window.end, span.To)})
+		if err == nil && n%windowsPerYield == 0 {
+			err = cpu.Yield(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		at = window.end
+	}
+	return nil
+}
+
+// finishWindow extends the group with an index to span, and emits it.
+func (h *holder) finishWindow(table int, index int32, window group, span block.Range) error {
+	for _, c := range h.holders {
+		c.Hold(index, span.From, span.To)
+	}
+	columns := h.out.Columns[len(h.keys):]
+	appendWindow(columns, window.start, window.end)
+	for i, acc := range h.chunk.accumulators {
+		if err := acc.AppendResult(&columns[len(WindowColumns)+i], index); err != nil {
 			return err
 		}
 	}
+	for _, c := range h.holders {
+		c.Clear(h.spare)
+	}
+
+	h.outTables = alloc.Append(h.memory, h.outTables, int32(table))
+	if len(h.outTables) < h.out.maxRows {
+		return nil
+	}
+	return h.flush()
 }
 
-// holdGroup extends a group to span.
-func (h *holder) holdGroup(index int32, span block.Range) {
-	for i, c := range h.Holding.Calls {
-		h.accumulators[c.Index].Grow(h.groupCount())
-		h.holders[i].Hold(index, span.From, span.To)
-	}
+// flush adds the keys to the rows of h.out, and emits them.
+func (h *holder) flush() error {
+	appendRows(&Batch{Columns: h.out.Columns[:len(h.keys)]}, h.tables.keys, h.outTables)
+	h.out.Rows, h.outTables = len(h.outTables), h.outTables[:0]
+	return h.out.flush()
 }

@@ -2,6 +2,7 @@ package exec
 
 import (
 	"bytes"
+	"encoding/binary"
 	"hash/maphash"
 	"math"
 	"math/bits"
@@ -52,9 +53,14 @@ func (f *runFinder) find(b *Batch, columns []int) []int32 {
 		markChanges(marks[:b.Rows], &b.Columns[c])
 	}
 	n := 0
-	for row, mark := range marks {
-		bounds[n] = int32(row)
-		n += int(mark)
+	for row := 0; row < len(marks); {
+		for row+8 <= len(marks) && binary.LittleEndian.Uint64(marks[row:]) == 0 {
+			row += 8
+		}
+		for end := min(row+32, len(marks)); row < end; row++ {
+			bounds[n] = int32(row)
+			n += int(marks[row])
+		}
 	}
 	return bounds[:n]
 }
@@ -63,8 +69,8 @@ func (f *runFinder) find(b *Batch, columns []int) []int32 {
 func markChanges(marks []uint8, v *col.Values) {
 	switch {
 	case v.HasCodes():
-		for i := 1; i < len(marks); i++ {
-			if v.Codes[i] != v.Codes[i-1] && !equalValues(v, i, v, i-1) {
+		for i := col.EqualPrefix(v.Codes()); i < len(marks); i += col.EqualPrefix(v.Codes()[i:]) {
+			if !equalValues(v, i, v, i-1) {
 				marks[i] = 1
 			}
 		}
@@ -107,18 +113,19 @@ func markNumberChanges[T int64 | float64](marks []uint8, values []T) {
 	}
 }
 
-// repeatsText reports whether the texts [from, to) of v all equal the one before them. If their lengths
+// repeatsText reports whether the texts [from, to) of v, which has no codes, all equal the one before them. If their lengths
 // are equal, one comparison of the data with itself, shifted by that length, decides it.
 func repeatsText(v *col.Values, from, to int) bool {
-	start := v.Ends[from-1]
+	ends, data := v.Texts()
+	start := ends[from-1]
 	length, end := uint32(len(v.Bytes(from-1))), start
-	for _, next := range v.Ends[from:to] {
+	for _, next := range ends[from:to] {
 		end += length
 		if next != end {
 			return false
 		}
 	}
-	return bytes.Equal(v.Data[start:end], v.Data[start-length:end-length])
+	return bytes.Equal(data[start:end], data[start-length:end-length])
 }
 
 // splitter finds the places where the key changes in a stream of batches.

@@ -35,15 +35,20 @@ func randomKeys(random *rand.Rand) *Batch {
 	for _, values := range keyValues {
 		v := col.Values{Column: col.Column{Type: values[0].Type}}
 		runLength, nulls, coded := []int{1, 3, 100}[random.IntN(3)], random.IntN(2), random.IntN(2) == 0
-		choice := 0
+		choice, codes := 0, []uint8(nil)
 		for row := range b.Rows {
 			if row == 0 || random.IntN(runLength) == 0 {
 				choice = random.IntN(len(values) + nulls)
 			}
 			v.AppendValue(append(slices.Clip(values), col.Value{})[choice])
-			if coded && len(v.Ends) > 0 {
-				v.Codes = append(v.Codes, uint8(choice))
+			codes = append(codes, uint8(choice))
+		}
+		if coded && v.HasTexts() {
+			v.SetTexts(nil, nil)
+			for _, value := range append(slices.Clip(values), col.Value{}) {
+				v.AppendText(value.Text)
 			}
+			copy(v.MakeDictionary(len(codes)), codes)
 		}
 		b.Columns = append(b.Columns, v)
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // This file runs the part of a query that is pushed down to the leader of a vgroup. It reads rows
-// one table after another. leaf_tables.go lists the tables, leaf_merge.go merges them by time,
+// one table after another. leaf_tables.go lists the tables, leaf_read.go scans them, leaf_merge.go merges them by time,
 // leaf_aggregate.go computes partial aggregates, and leaf_reduce.go runs a Reducer.
 
 // FieldKind says where the values of a Field come from.
@@ -106,6 +106,9 @@ type Source struct {
 	Stable *catalog.Stable // set for a super table and for a child table
 }
 
+// stateRowBytes bounds what a row adds to the state of an existing group.
+const stateRowBytes = 16
+
 // errPageFull ends the scan of a page.
 var errPageFull = errors.New("the page is full")
 
@@ -133,7 +136,7 @@ type pageScan struct {
 	width        int              // their bytes for each row
 	in           Batch            // the values of Fields; shares memory with the stored rows or with copies
 	copies       *Batch
-	selection    *selection
+	shared       sharedBatch
 	outputs      Batch
 	decodedBytes int64              // charged for the buffers of the storage engine
 	heldBytes    int64              // charged for the rows that it holds beside them
@@ -152,12 +155,12 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 		from: *cmp.Or(r.After, &route.Position{Time: math.MinInt64}),
 		out:  NewBatch(m, l.Columns), scratch: scratch,
 		width: RowWidth(fields) + evalWidth(l.Filter) + max(evalWidth(l.Outputs...), RowWidth(l.Columns)),
-		in:    *NewBatch(scratch, fields), copies: NewBatch(scratch, fields), selection: newSelection(scratch, fields),
+		in:    *NewBatch(scratch, fields), copies: NewBatch(scratch, fields), shared: sharedBatch{Batch: NewBatch(scratch, fields)},
 		outputs: Batch{Columns: alloc.Make[col.Values](scratch, len(l.Outputs))},
 	}
-	s.selection.omits = func(field int) bool { return l.Fields[field].FilterOnly }
-	if l.Reducer != nil { // it bounds its own output
-		s.width = RowWidth(fields) + evalWidth(l.Outputs...)
+	// A Reducer bounds its own output. Without keys and windows, a batch adds a group for each table at most.
+	if a := l.Aggregation; l.Reducer != nil || a != nil && a.Grid == nil && len(a.Keys) == 0 {
+		s.width = RowWidth(fields) + evalWidth(l.Filter) + evalWidth(l.Outputs...) + stateRowBytes*len(l.Columns)
 	}
 
 	s.fixHorizon()
@@ -258,21 +261,20 @@ func (s *pageScan) emitRows(ctx context.Context, tables []*catalog.Table, emit E
 
 	return s.read(ctx, tables, tableReader{
 		firstRows: limit,
+		shares:    limit == 0,
 		begin: func(i int) block.Range {
 			if len(s.TableKeys) > 0 { // each table is a partition
 				partitionStart = s.out.Rows
 			}
 			return s.between(s.startOf(tables[i]), math.MaxInt64)
 		},
-		rows: func(i int, b *Batch, last int64) error {
-			err := emit(b)
+		rows: func(_ int, b *Batch, _ int64) error { return emit(b) },
+		after: func(i int, last int64, delivered bool) error {
 			enough := limit > 0 && s.out.Rows-partitionStart >= limit
 			switch {
-			case err != nil:
-				return err
 			case enough && len(s.TableKeys) == 0:
 				return errPageFull // without a position, because no further page is needed
-			case s.full():
+			case delivered && s.full():
 				return s.endPage(tables[i], last)
 			case enough:
 				return scan.ErrStop
@@ -280,58 +282,6 @@ func (s *pageScan) emitRows(ctx context.Context, tables []*catalog.Table, emit E
 			return nil
 		},
 	})
-}
-
-// tableReader receives the rows of a list of tables. i is an index in that list.
-type tableReader struct {
-	firstRows int // as in scan.Query
-	// begin returns the time range to read of a table.
-	begin func(i int) block.Range
-	// block, if set, may handle a block by its summary, and then returns true.
-	block func(i int, b *scan.Summary) bool
-	// needs, if set, replaces pageScan.filterNeeds as scan.Visitor.Needs.
-	needs func(column int) bool
-	// rows receives the outputs of the rows that pass the filter, possibly none. last is the scan
-	// time of the last row that was read. It returns scan.ErrStop to skip the rest of the table.
-	rows func(i int, outputs *Batch, last int64) error
-}
-
-// read scans tables, and skips the blocks in which no row can pass the filter.
-func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableReader) error {
-	current, step := 0, batchRows(s.width)
-	visitor := scan.Visitor{
-		Table: func(i int) block.Range {
-			current = i
-			return r.begin(i)
-		},
-		Rows: func(rows *col.Rows) (err error) {
-			s.chargeDecoded(rows)
-			for from := 0; from < rows.Len() && err == nil; from += step {
-				to := min(from+step, rows.Len())
-				outputs := s.evaluate(tables[current], rows, from, to)
-				err = cmp.Or(cpu.Yield(ctx), r.rows(current, outputs, s.scanTime(rows.Timestamps[to-1])))
-			}
-			return err
-		},
-		Needs: s.filterNeeds,
-	}
-	if r.needs != nil {
-		visitor.Needs = r.needs
-	}
-
-	if s.Filter != nil || r.block != nil {
-		visitor.Block = func(b *scan.Summary) bool {
-			if s.overdue() || cpu.Yield(ctx) != nil { // only r.rows can end the page
-				return false
-			}
-			if s.Filter != nil {
-				return !s.Filter.MayMatch(func(field int) *scan.ColumnSummary { return s.summaryOf(b, field) }, b.Rows)
-			}
-			return r.block(current, b)
-		}
-	}
-
-	return s.visit(ctx, tables, r.firstRows, visitor)
 }
 
 // filterNeeds is scan.Visitor.Needs for a scan that needs all rows that pass the filter.
@@ -396,20 +346,6 @@ func (s *pageScan) summaryOf(b *scan.Summary, field int) *scan.ColumnSummary {
 		return &s.absent
 	}
 	return nil
-}
-
-// evaluate returns the outputs for those of the rows [from, to) that pass the filter.
-func (s *pageScan) evaluate(t *catalog.Table, rows *col.Rows, from, to int) *Batch {
-	in := &s.in
-	in.Rows = to - from
-	s.rowsRead += int64(in.Rows)
-	for i := range s.Fields {
-		s.loadField(i, t, rows, s.Fields[i].Index, from, to)
-	}
-	if s.Filter != nil {
-		in = s.selection.filter(in, s.Filter)
-	}
-	return eval(&s.outputs, s.Outputs, in)
 }
 
 // loadField sets field i of s.in to the rows [from, to) of t. If the field is stored, column is its index in rows.

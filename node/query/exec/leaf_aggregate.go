@@ -36,7 +36,8 @@ type pageAggregation struct {
 	keys   *Batch
 
 	// The current table:
-	partition int64 // negative until the table has contributed a row
+	partition int64 // negative until partitionOf has looked it up
+	hasGroup  bool  // it has contributed a row, or needs none
 	missing   []int // the outputs in NotNull that have had no value yet
 	windows   int   // the windows that it has rows in
 	windowEnd int64 // the scan time at which the last of them ends
@@ -60,13 +61,15 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	a.groups.byPane = true
 	a.emptyBytes = m.Used()
 
-	reader := tableReader{firstRows: limitRowsHint * s.Limit, begin: a.beginTable}
-	reader.rows = func(i int, b *Batch, last int64) error { return a.addRows(ctx, i, b, last) }
+	reader := tableReader{firstRows: limitRowsHint * s.Limit, emptyRuns: s.EmptyGroups, begin: a.beginTable, after: a.afterPiece}
+	reader.rows = func(_ int, b *Batch, _ int64) error { return a.addRows(ctx, b) }
+	// The end of a table depends on its outputs only if windows are counted, or if a computed value is awaited.
+	reader.shares = s.Limit == 0 && !slices.ContainsFunc(s.NotNull, func(output int) bool { return s.OutputFields[output] < 0 })
 	if s.FirstValues {
 		reader.firstRows, reader.block = 1, a.lacksMissingValues
-		reader.needs = a.needsColumn
+		reader.needs, reader.selected = a.needsColumn, a.noteValues
 	} else if len(s.Aggregation.Keys) == 0 {
-		reader.block = a.addSummary
+		reader.block = func(i int, b *scan.Summary) bool { return a.addSummary(ctx, i, b) }
 	}
 
 	sparse := newSparseAggregation(a)
@@ -93,7 +96,9 @@ func (a *pageAggregation) stateBytes() int64 {
 	return a.groups.memory.Used() - a.emptyBytes + a.groups.windowKeyBytes
 }
 
-func (a *pageAggregation) full() bool { return a.stateBytes() >= int64(a.request.Bytes) || a.overdue() }
+func (a *pageAggregation) isLarge() bool { return a.stateBytes() >= int64(a.request.Bytes) }
+
+func (a *pageAggregation) full() bool { return a.isLarge() || a.overdue() }
 
 func (a *pageAggregation) beginTable(i int) block.Range {
 	a.partition, a.missing = -1, append(a.missing[:0], a.NotNull...)
@@ -101,10 +106,7 @@ func (a *pageAggregation) beginTable(i int) block.Range {
 	if len(a.TableKeys) > 0 { // otherwise the windows of earlier tables count towards the limit
 		a.end = math.MaxInt64
 	}
-	if a.EmptyGroups {
-		a.partitionOf(i)
-		a.groups.growAccumulators()
-	}
+	a.hasGroup = a.EmptyGroups
 	return a.between(a.startOf(a.tables[i]), a.end)
 }
 
@@ -116,30 +118,52 @@ func (a *pageAggregation) partitionOf(i int) int64 {
 	return a.partition
 }
 
-func (a *pageAggregation) addRows(ctx context.Context, i int, b *Batch, last int64) (err error) {
+// addRows adds a batch, whose runs are in a.shared.
+func (a *pageAggregation) addRows(ctx context.Context, b *Batch) error {
+	t := a.groups
 	if len(a.Aggregation.Keys) > 0 {
-		err = a.groups.add(ctx, b)
-	} else if b.Rows > 0 {
-		err = cmp.Or(
-			a.groups.assign(ctx, a.partitionOf(i), b, 0, b.Rows),
-			a.groups.flush(ctx, b),
-			a.countWindows(b.Columns[a.Aggregation.Time].Ints...),
-		)
-		a.missing = slices.DeleteFunc(a.missing, func(output int) bool { return hasValue(&b.Columns[output]) })
+		return t.add(ctx, b)
 	}
+	from := 0
+	for k, partition := range t.partitionsOf(a.keys, a.keyColumns, a.shared.tables) {
+		to := int(a.shared.ends[k])
+		if err := t.assign(ctx, int64(partition), b, from, to); err != nil {
+			return err
+		}
+		from = to
+	}
+	if b.Rows == 0 {
+		t.growAccumulators()
+		return nil
+	}
+	a.missing = slices.DeleteFunc(a.missing, func(output int) bool { return a.OutputFields[output] < 0 && hasValue(&b.Columns[output]) })
+	return cmp.Or(t.flush(ctx, b), a.countWindows(b.Columns[a.Aggregation.Time].Ints...))
+}
+
+// noteValues is tableReader.selected for a Leaf with FirstValues.
+func (a *pageAggregation) noteValues(fields *Batch, from int) {
+	a.hasGroup = true
+	a.missing = slices.DeleteFunc(a.missing, func(output int) bool {
+		field := a.OutputFields[output]
+		return field >= 0 && hasValueFrom(&fields.Columns[field], from, fields.Rows)
+	})
+}
+
+// afterPiece is tableReader.after.
+func (a *pageAggregation) afterPiece(i int, last int64, delivered bool) error {
 	switch {
-	case err != nil:
-		return err
-	case a.full():
+	case delivered && a.full():
 		return a.endPage(a.tables[i], last)
-	case last >= a.end, a.FirstValues && a.partition >= 0 && len(a.missing) == 0:
+	case last >= a.end, a.FirstValues && a.hasGroup && len(a.missing) == 0:
 		return scan.ErrStop
 	}
 	return nil
 }
 
-func hasValue(v *col.Values) bool {
-	for row := range v.Len() {
+func hasValue(v *col.Values) bool { return hasValueFrom(v, 0, v.Len()) }
+
+func hasValueFrom(v *col.Values, from, to int) bool {
+	for row := from; row < to; row++ {
 		if !v.Nulls.Get(row) {
 			return true
 		}
@@ -170,7 +194,7 @@ func (a *pageAggregation) countWindows(times ...int64) error {
 
 // lacksMissingValues reports whether a block has only NULL in the outputs that still need a value.
 func (a *pageAggregation) lacksMissingValues(_ int, b *scan.Summary) bool {
-	return a.partition >= 0 && !slices.ContainsFunc(a.missing, func(output int) bool {
+	return a.hasGroup && !slices.ContainsFunc(a.missing, func(output int) bool {
 		c := a.summaryOf(b, a.OutputFields[output])
 		return c == nil || c.Nulls < b.Rows
 	})
@@ -178,7 +202,7 @@ func (a *pageAggregation) lacksMissingValues(_ int, b *scan.Summary) bool {
 
 // needsColumn is scan.Visitor.Needs for a Leaf with FirstValues.
 func (a *pageAggregation) needsColumn(column int) bool {
-	if a.partition < 0 { // the first row counts, even if it has only NULLs
+	if !a.hasGroup { // the first row counts, even if it has only NULLs
 		return a.filterNeeds(column)
 	}
 	return slices.ContainsFunc(a.missing, func(output int) bool {
@@ -192,14 +216,19 @@ func (a *pageAggregation) needsColumn(column int) bool {
 
 // addSummary adds a block from its summary. It returns false, and adds nothing, if the block must be
 // decoded. addRows then also reports any error, and ends the table or page if that is due.
-func (a *pageAggregation) addSummary(i int, b *scan.Summary) bool {
+func (a *pageAggregation) addSummary(ctx context.Context, i int, b *scan.Summary) bool {
 	t := a.groups
-	if t.Grid != nil && (t.seekPane(b.First) != nil || !t.pane.contains(b.Last)) || a.scanTime(b.First) >= a.end || a.full() {
+	if t.Grid != nil && (t.seekPane(b.First) != nil || !t.pane.contains(b.Last)) || a.scanTime(b.First) >= a.end || a.isLarge() {
 		return false
 	}
 	for call, acc := range t.accumulators {
 		args := a.argumentSummaries(call, b)
 		if s, ok := acc.(expr.Summarizer); !ok || slices.Contains(args, nil) || !s.CanSummarize(b, args) {
+			return false
+		}
+	}
+	if a.shared.Rows > 0 { // the rows of a group are added in order
+		if a.shared.err = a.deliver(ctx, a.shared.Batch); a.shared.err != nil || t.Grid != nil && t.seekPane(b.First) != nil {
 			return false
 		}
 	}

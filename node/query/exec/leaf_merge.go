@@ -98,8 +98,9 @@ type timeMerge struct {
 	tablesBegun, tableCount int
 
 	rows   *Batch
-	times  []int64          // of each row
-	tables []*catalog.Table // of each row
+	times  []int64 // of each row
+	tables []int32 // of each row, its index in all
+	all    []*catalog.Table
 }
 
 // extraDurations is how many further times the requested duration a page of many tables may take before its range
@@ -111,7 +112,7 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 	memory := s.scratch.Fork(ctx)
 	defer memory.Release()
 	m := &timeMerge{pageScan: s, memory: memory, rows: NewBatch(memory, s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
-		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64, tableCount: len(tables)}
+		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64, tableCount: len(tables), all: tables}
 	if end := start.Time + start.Span; start.Span > 0 && end > start.Time { // unless it overflows
 		m.end.Time = end
 	}
@@ -119,8 +120,8 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 		// The time probably goes into opening the tables, which a shorter range would only repeat more often.
 		m.shrinkAt = m.shrinkAt.Add(extraDurations * s.request.Duration)
 	}
-	for chunk := range slices.Chunk(tables, maxChunkTables) {
-		if err := m.readChunk(ctx, chunk); err != nil {
+	for first := 0; first < len(tables); first += maxChunkTables {
+		if err := m.readChunk(ctx, first); err != nil {
 			return err
 		}
 	}
@@ -136,8 +137,9 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 	return nil
 }
 
-// readChunk collects the rows of some tables.
-func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) error {
+// readChunk collects the rows of some tables, of which m.all[first] is the first.
+func (m *timeMerge) readChunk(ctx context.Context, first int) error {
+	tables := m.all[first:min(first+maxChunkTables, len(m.all))]
 	taken := 0 // rows of the current table
 	return m.read(ctx, tables, tableReader{
 		firstRows: m.Limit,
@@ -150,7 +152,7 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 			return m.between(m.start.Time, m.end.Time)
 		},
 		rows: func(i int, b *Batch, last int64) error {
-			m.add(tables[i], b, last)
+			m.add(int32(first+i), b, last)
 			taken += b.Rows
 			reachedLimit := m.Limit > 0 && taken >= m.Limit
 			if last >= m.end.Time || reachedLimit {
@@ -163,7 +165,7 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 
 // add collects the rows of b that are before the end, and shrinks the range if necessary. last is the
 // time up to which t has been read, including rows that the filter has rejected.
-func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
+func (m *timeMerge) add(t int32, b *Batch, last int64) {
 	m.earliest = min(m.earliest, last)
 	timeColumn := m.Order[len(m.Order)-1].Column // it follows the partition keys
 	times := b.Columns[timeColumn].Ints
@@ -200,7 +202,7 @@ func (m *timeMerge) sorted() []int32 {
 	neverCancelled := func() bool { return false } // a page has few rows
 	order := radixSort(m.memory, rowNumbers(m.memory, len(m.times)), m.times, neverCancelled)
 	return slices.DeleteFunc(order, func(row int32) bool {
-		return m.times[row] > m.end.Time || m.times[row] == m.end.Time && m.tables[row].Name >= m.end.Table
+		return m.times[row] > m.end.Time || m.times[row] == m.end.Time && m.all[m.tables[row]].Name >= m.end.Table
 	})
 }
 
@@ -208,7 +210,7 @@ func (m *timeMerge) sorted() []int32 {
 func (m *timeMerge) keepFirst(n int) {
 	order := m.sorted()
 	if len(order) > n {
-		m.end.Time, m.end.Table, m.shrunk = m.times[order[n]], m.tables[order[n]].Name, true
+		m.end.Time, m.end.Table, m.shrunk = m.times[order[n]], m.all[m.tables[order[n]]].Name, true
 		order = order[:n]
 	}
 	keepRows(m.rows, order)

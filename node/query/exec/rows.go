@@ -81,8 +81,6 @@ type selection struct {
 	memory *alloc.Allocator
 	rows   []int32 // in ascending order
 	out    *Batch
-	// omits, if set, reports whether a column is not needed in the result, and may be left empty.
-	omits func(column int) bool
 }
 
 func newSelection(m *alloc.Allocator, columns []col.Column) *selection {
@@ -99,9 +97,7 @@ func (s *selection) of(b *Batch) *Batch {
 	}
 	Reset(s.out)
 	for i := range s.out.Columns {
-		if s.omits == nil || !s.omits(i) {
-			expr.Gather(&s.out.Columns[i], &b.Columns[i], s.rows)
-		}
+		expr.Gather(&s.out.Columns[i], &b.Columns[i], s.rows)
 	}
 	s.out.Rows = len(s.rows)
 	return s.out

@@ -82,3 +82,22 @@ func (t *groupTable) assignInSequence(partition int64, b *Batch, row int) {
 		t.addRun(int32(i), row, row+1)
 	}
 }
+
+// extendState assigns those of the rows [from, to) that repeat the state of the row before. It returns the next row.
+func (t *groupTable) extendState(b *Batch, from, to int) int {
+	if t.Sequence.Kind != sql.WindowState || b.Columns[t.Sequence.Inputs[0]].Nulls.Get(from-1) {
+		return from
+	}
+	for _, input := range t.Sequence.Inputs {
+		v, end := &b.Columns[input], from
+		for end < to && equalValues(v, end, v, from-1) {
+			end++
+		}
+		to = end
+	}
+	if last := len(t.groups) - 1; to > from {
+		t.groups[last].end = b.Columns[t.Time].Ints[to-1]
+		t.addRun(int32(last), from, to)
+	}
+	return to
+}

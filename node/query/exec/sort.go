@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"math"
 	"slices"
 	"sort"
@@ -141,9 +142,18 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 	order, cancelled := rowNumbers(m, b.Rows), CancelCheck(ctx)
 	hasText := slices.ContainsFunc(keys, func(k SortKey) bool { return !isFixedSize(&b.Columns[k.Column]) })
 	if hasText || b.Rows < minRadixRows {
-		expr.Sort(order, cancelled, func(i, j int32) int {
-			return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
-		})
+		order, prefixes := sortByPrefix(m, order, b, keys, cancelled)
+		defer alloc.Drop(m, prefixes)
+		for from, to := 0, 0; from < len(order); from = to {
+			for to = from + 1; to < len(order) && (prefixes == nil || prefixes[order[to]] == prefixes[order[from]]); {
+				to++
+			}
+			if to-from > 1 {
+				expr.Sort(order[from:to], cancelled, func(i, j int32) int {
+					return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
+				})
+			}
+		}
 		return order
 	}
 
@@ -174,6 +184,38 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 		order = radixSort(m, order, values, cancelled)
 	}
 	return order
+}
+
+// sortByPrefix sorts order by eight bytes of the first key, those after the start that all its texts share. Only rows
+// with equal prefixes must then be compared. prefixes is nil if the key is no plain text, and order is then unchanged.
+func sortByPrefix(m *alloc.Allocator, order []int32, b *Batch, keys []SortKey, cancelled func() bool) (_ []int32, prefixes []int64) {
+	if b.Rows < minRadixRows {
+		return order, nil
+	}
+	v := &b.Columns[keys[0].Column]
+	if v.Type.Storage() != col.StoreBytes || v.Type == col.TypeJSON || len(v.Nulls) > 0 {
+		return order, nil
+	}
+	common := v.Bytes(0)
+	for row := 1; row < b.Rows; row++ {
+		for text := v.Bytes(row); !bytes.HasPrefix(text, common); {
+			n := 0
+			for n < len(text) && text[n] == common[n] {
+				n++
+			}
+			common = common[:n]
+		}
+	}
+	prefixes = alloc.Make[int64](m, b.Rows)
+	for row := range prefixes {
+		var word [8]byte
+		copy(word[:], v.Bytes(row)[len(common):])
+		prefixes[row] = int64(binary.BigEndian.Uint64(word[:])) ^ math.MinInt64
+		if keys[0].Desc {
+			prefixes[row] = ^prefixes[row]
+		}
+	}
+	return radixSort(m, order, prefixes, cancelled), prefixes
 }
 
 // minRadixRows is the number of rows from which a radix sort is faster than comparisons.

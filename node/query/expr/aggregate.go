@@ -124,6 +124,9 @@ func (s *states[T]) Grow(groups int) {
 	}
 }
 
+// Clear implements Holder for a T that owns no memory.
+func (s *states[T]) Clear(group int32) { clear(s.groups[group:][:1]) }
+
 // denseRuns splits runs into non-empty runs without the rows in nulls.
 func denseRuns(runs []Run, nulls col.Bitmap) iter.Seq[Run] {
 	return func(yield func(Run) bool) {

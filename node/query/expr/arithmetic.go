@@ -57,21 +57,25 @@ func (env *Env) numericOperand(e sql.Expr, x *Expr) (*Expr, error) {
 
 var floatOperators = map[sql.Op]func(dst, x, y []float64){
 	sql.OpAdd: func(dst, x, y []float64) {
+		x, y = x[:len(dst)], y[:len(dst)]
 		for i := range dst {
 			dst[i] = x[i] + y[i]
 		}
 	},
 	sql.OpSub: func(dst, x, y []float64) {
+		x, y = x[:len(dst)], y[:len(dst)]
 		for i := range dst {
 			dst[i] = x[i] - y[i]
 		}
 	},
 	sql.OpMul: func(dst, x, y []float64) {
+		x, y = x[:len(dst)], y[:len(dst)]
 		for i := range dst {
 			dst[i] = x[i] * y[i]
 		}
 	},
 	sql.OpDiv: func(dst, x, y []float64) {
+		x, y = x[:len(dst)], y[:len(dst)]
 		for i := range dst {
 			dst[i] = x[i] / y[i]
 		}
@@ -104,22 +108,57 @@ func (env *Env) binaryFloats(x, y *Expr, loop func(dst, x, y []float64)) *Expr {
 	})
 }
 
-func (env *Env) unaryFloats(column col.Column, x *Expr, f func(float64) float64) *Expr {
-	x = env.floats(x)
-	return env.node(column, []*Expr{x}, func(out *col.Values, b *Batch) {
-		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
-		for i, value := range v.Floats {
-			dst[i] = f(value) + 0 // the addition turns -0 into 0
+// A floatLoop sets dst to a function of each x, plus zero. The addition turns -0 into 0.
+type floatLoop func(dst, x []float64)
+
+func eachFloat(f func(float64) float64) floatLoop {
+	return func(dst, x []float64) {
+		for i, v := range x[:len(dst)] {
+			dst[i] = f(v) + 0
 		}
+	}
+}
+
+// floatLoops has the functions that are single instructions, and would otherwise cost a call for each value.
+var floatLoops = map[string]floatLoop{
+	"abs": func(dst, x []float64) {
+		for i, v := range x[:len(dst)] {
+			dst[i] = math.Abs(v)
+		}
+	},
+	"floor": func(dst, x []float64) {
+		for i, v := range x[:len(dst)] {
+			dst[i] = math.Floor(v) + 0
+		}
+	},
+	"ceil": func(dst, x []float64) {
+		for i, v := range x[:len(dst)] {
+			dst[i] = math.Ceil(v) + 0
+		}
+	},
+}
+
+func (c *call) unaryFloats(column col.Column, x *Expr, f func(float64) float64) *Expr {
+	x, loop := c.floats(x), floatLoops[c.function.Name]
+	if loop == nil {
+		loop = eachFloat(f)
+	}
+	return c.node(column, []*Expr{x}, func(out *col.Values, b *Batch) {
+		v := x.Eval(b)
+		loop(alloc.Extend(out.Memory, &out.Floats, b.Rows), v.Floats)
 		finishFloats(out, v)
 	})
 }
 
 // finishFloats sets a result to NULL if it is not finite or if an argument is NULL.
 func finishFloats(out *col.Values, args ...*col.Values) {
-	for i, f := range out.Floats {
+	rest := out.Floats
+	for len(rest) >= 8 && isFinite((rest[0]+rest[1])+(rest[2]+rest[3])+((rest[4]+rest[5])+(rest[6]+rest[7]))) {
+		rest = rest[8:] // a finite sum has only finite terms
+	}
+	for i, f := range rest {
 		if !isFinite(f) {
-			setNull(out, i)
+			setNull(out, len(out.Floats)-len(rest)+i)
 		}
 	}
 	copyNulls(out, args...)

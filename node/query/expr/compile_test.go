@@ -250,8 +250,8 @@ func TestCancellationInterruptsABatch(t *testing.T) {
 		t.Errorf("a long text is not accounted for: folded %v, %d bytes per row", folded, x.RowBytes())
 	}
 	env.Cancelled = func() bool { checks++; return checks > 1 }
-	if v := x.Eval(&Batch{Rows: 100}); v.Len() != 100 || len(v.Data) > 60000 {
-		t.Errorf("got %d rows with %d bytes", v.Len(), len(v.Data))
+	if v := x.Eval(&Batch{Rows: 100}); v.Len() != 100 || v.TextBytes() > 60000 {
+		t.Errorf("got %d rows with %d bytes", v.Len(), v.TextBytes())
 	}
 }
 

@@ -1,9 +1,6 @@
 package expr
 
 import (
-	"math"
-
-	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
@@ -39,9 +36,6 @@ func (d dependency) with(other dependency) dependency {
 
 func (d dependency) textColumn() (index int, ok bool) { return int(d - 1), d > 0 }
 
-// minCodedRows is the size of a batch from which it is worth looking at its codes.
-const minCodedRows = 16
-
 // perCode returns x, which depends only on the text column with the given index, in a form that uses
 // the codes of that column. If such nodes are nested, only the outermost does so.
 func (env *Env) perCode(x *Expr, index int) *Expr {
@@ -52,39 +46,25 @@ func (env *Env) perCode(x *Expr, index int) *Expr {
 	coded := *x
 	coded.rowBytes += bufferBytes(x.Column)
 	coded.eval = func(b *Batch) *col.Values {
-		if b.only != nil || b.Rows < minCodedRows || !b.Columns[index].HasCodes() {
+		if b.only != nil || !b.Columns[index].HasCodes() || b.Columns[index].Entries() >= b.Rows {
 			return x.Eval(b)
 		}
 		v := &b.Columns[index]
 		if out == nil {
 			dictionary, out = env.newBuffer(v.Column), env.newBuffer(x.Column)
 		}
-		if !loadDictionary(dictionary, v) {
-			return x.Eval(b)
-		}
+		dictionary.LoadDictionary(v)
+		results := x.Eval(&Batch{Rows: v.Entries(), only: dictionary})
 		out.Reset()
-		Gather(out, x.Eval(&Batch{Rows: dictionary.Len(), only: dictionary}), v.Codes)
-		if isBytes(out.Type) {
-			out.Codes = append(alloc.Grow(out.Memory, out.Codes[:0], b.Rows), v.Codes...)
+		if !isBytes(out.Type) || len(results.Nulls) > 0 {
+			Gather(out, results, v.Codes())
+			return out
 		}
+		for entry := range v.Entries() {
+			out.AppendBytes(results.Bytes(entry))
+		}
+		copy(out.MakeDictionary(b.Rows), v.Codes())
 		return out
 	}
 	return env.newExpr(coded)
-}
-
-// loadDictionary sets row i of dst to the value that has code i in v, or to an arbitrary one if there is
-// none. It returns false instead if dst would be as long as v.
-func loadDictionary(dst, v *col.Values) bool {
-	var rows [1 + math.MaxUint8]int32
-	n := 0
-	for row, code := range v.Codes {
-		rows[code] = int32(row)
-		n = max(n, int(code)+1)
-	}
-	if n >= len(v.Codes) {
-		return false
-	}
-	dst.Reset()
-	Gather(dst, v, rows[:n])
-	return true
 }

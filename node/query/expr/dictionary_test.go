@@ -22,7 +22,9 @@ func codedWell(rows int) (coded, plain *Batch) {
 		Gather(&column, &v, codes)
 		plain.Columns = append(plain.Columns, column)
 		if isBytes(v.Type) {
-			column.Codes = codes
+			column = col.Values{Column: v.Column, Nulls: column.Nulls}
+			column.SetTexts(v.Texts())
+			copy(column.MakeDictionary(len(codes)), codes)
 		}
 		coded.Columns = append(coded.Columns, column)
 	}
@@ -41,8 +43,8 @@ func TestCodesDoNotChangeResults(t *testing.T) {
 		if show(got, nil) != show(want, nil) {
 			t.Errorf("%s: got %s, want %s", s, show(got, nil), show(want, nil))
 		}
-		for row, code := range got.Codes {
-			if first := slices.Index(got.Codes, code); got.HasCodes() && got.Value(row) != got.Value(first) {
+		for row, code := range got.Codes() {
+			if first := slices.Index(got.Codes(), code); got.HasCodes() && got.Value(row) != got.Value(first) {
 				t.Errorf("%s: rows %d and %d differ, but have the same code", s, first, row)
 			}
 		}

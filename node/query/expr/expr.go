@@ -151,7 +151,7 @@ func (env *Env) node(column col.Column, args []*Expr, k kernel) *Expr {
 	}
 	if foldable {
 		folded := col.Values{Column: column}
-		if k(&folded, &Batch{Rows: 1}); len(folded.Data) <= maxFoldedBytes {
+		if k(&folded, &Batch{Rows: 1}); folded.TextBytes() <= maxFoldedBytes {
 			return env.constant(folded.Value(0), column)
 		}
 	}

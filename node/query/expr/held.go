@@ -55,8 +55,8 @@ type Sample struct {
 	Value col.Value
 }
 
-// Holder is implemented by the accumulators of the functions with Function.Holds. After all rows have been added,
-// the executor passes through the windows of each table in time order.
+// Holder is implemented by the accumulators of the functions with Function.Holds. After all rows of a table have
+// been added, the executor passes through its windows in time order.
 type Holder interface {
 	// Begin starts a table. groups are its windows that have rows, in time order. before and after are the
 	// nearest values outside the time range of the query. Only INCREASE needs after.
@@ -66,6 +66,8 @@ type Holder interface {
 	Hold(group int32, from, to int64)
 	// Covers reports whether the value is known at ts, if there is no row between the last window and ts.
 	Covers(ts int64) bool
+	// Clear empties a group, so that it can serve the next window without rows.
+	Clear(group int32)
 }
 
 // figure is what a held function computes from a curve.

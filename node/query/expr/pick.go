@@ -3,6 +3,7 @@ package expr
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -53,7 +54,7 @@ type pick struct {
 	pickRule
 	inputs []col.Column
 	times  states[optional[int64]]
-	values states[col.Value] // len(inputs) for each group
+	cells  []cells // one for each input
 }
 
 // optional is a number that may be absent.
@@ -62,19 +63,82 @@ type optional[T number] struct {
 	valid bool
 }
 
+// cells holds one value of a type for each group. Numbers have no pointers, so the collector need not scan them.
+type cells struct {
+	typ     col.Type
+	numbers states[optional[int64]] // an integer, the bits of a float, or only whether there is a text
+	texts   states[string]
+}
+
+func (c *cells) set(group int32, v col.Value) {
+	c.numbers.groups[group] = optional[int64]{v.Int, !v.IsNull()}
+	switch c.typ.Storage() {
+	case col.StoreFloats:
+		c.numbers.groups[group].value = int64(math.Float64bits(v.Float))
+	case col.StoreBytes:
+		c.texts.memory.Charge(int64(len(v.Text)))
+		c.texts.memory.Free(int64(len(c.texts.groups[group])))
+		c.texts.groups[group] = v.Text
+	}
+}
+
+// copyRow is set for a row of v.
+func (c *cells) copyRow(group int32, v *col.Values, row int) {
+	switch {
+	case len(v.Ints) > 0:
+		c.numbers.groups[group] = optional[int64]{v.Ints[row], !v.Nulls.Get(row)}
+	case len(v.Floats) > 0:
+		c.numbers.groups[group] = optional[int64]{int64(math.Float64bits(v.Floats[row])), !v.Nulls.Get(row)}
+	default:
+		c.set(group, v.Value(row))
+	}
+}
+
+func (c *cells) value(group int32) col.Value {
+	switch n := c.numbers.groups[group]; {
+	case !n.valid:
+		return col.Value{}
+	case isFloat(c.typ):
+		return col.Value{Type: c.typ, Float: math.Float64frombits(uint64(n.value))}
+	case isBytes(c.typ):
+		return col.Value{Type: c.typ, Text: c.texts.groups[group]}
+	default:
+		return col.Value{Type: c.typ, Int: n.value}
+	}
+}
+
+// appendTo appends the values of the groups [from, to).
+func (c *cells) appendTo(dst *col.Values, from, to int32) {
+	if c.typ.Storage() == col.StoreInts {
+		appendOptionals(dst, c.numbers.groups[from:to])
+		return
+	}
+	if isFloat(c.typ) {
+		dst.Floats = alloc.Grow(dst.Memory, dst.Floats, int(to-from))
+	}
+	for group := from; group < to; group++ {
+		dst.AppendValue(c.value(group))
+	}
+}
+
 func (a *pick) Grow(groups int) {
 	a.times.Grow(groups)
-	a.values.Grow(groups * len(a.inputs))
+	for i := range a.cells {
+		c := &a.cells[i]
+		if c.numbers.Grow(groups); isBytes(c.typ) {
+			c.texts.Grow(groups)
+		}
+	}
 }
 
 func (a *pick) use(m *alloc.Allocator) {
 	a.times.use(m)
-	a.values.use(m)
-}
-
-// row returns the arguments of the row that is picked for a group.
-func (a *pick) row(group int32) []col.Value {
-	return a.values.groups[int(group)*len(a.inputs):][:len(a.inputs)]
+	a.cells = alloc.Make[cells](m, len(a.inputs))
+	for i := range a.cells {
+		a.cells[i].typ = a.inputs[i].Type
+		a.cells[i].numbers.use(m)
+		a.cells[i].texts.use(m)
+	}
 }
 
 func (a *pick) Add(times []int64, args []col.Values, runs []Run) error {
@@ -89,16 +153,22 @@ func (a *pick) Add(times []int64, args []col.Values, runs []Run) error {
 func (a *pick) add(times []int64, args []col.Values, runs []Run, skip col.Bitmap) {
 	for r := range denseRuns(runs, skip) {
 		best := int(r.From)
+		var key col.Value
 		if a.byValue {
 			for i := best + 1; i < int(r.To); i++ {
 				if a.wins(compareRows(&args[0], i, best), times[i], times[best]) {
 					best = i
 				}
 			}
-		} else {
+			key = borrow(&args[0], best)
+		} else if r.To-r.From > 1 {
 			best += extremeIndex(times[r.From:r.To], a.largest)
 		}
-		a.offer(r.Group, times[best], func(arg int) col.Value { return args[arg].Value(best) })
+		if a.takes(r.Group, times[best], &key) {
+			for arg := range a.cells {
+				a.cells[arg].copyRow(r.Group, &args[arg], best)
+			}
+		}
 	}
 }
 
@@ -133,35 +203,37 @@ func (rule pickRule) wins(order int, ts, other int64) bool {
 	return (order > 0) == rule.largest
 }
 
-// offer replaces the row of a group if the given row wins.
-func (a *pick) offer(group int32, ts int64, value func(arg int) col.Value) {
-	held, row := &a.times.groups[group], a.row(group)
+// takes reports whether a row replaces that of a group. The caller must then set its cells. key is the first
+// argument, and matters only if the rule is byValue.
+func (a *pick) takes(group int32, ts int64, key *col.Value) bool {
+	held := &a.times.groups[group]
 	if held.valid {
 		order := cmp.Compare(ts, held.value)
 		if a.byValue {
-			order = Compare(value(0), row[0])
+			order = Compare(*key, a.cells[0].value(group))
 		}
 		if !a.wins(order, ts, held.value) {
-			return
+			return false
 		}
 	}
 	*held = optional[int64]{ts, true}
-	for arg := range row {
-		Keep(a.values.memory, &row[arg], value(arg))
-	}
+	return true
 }
 
 func (a *pick) AppendResult(dst *col.Values, group int32) error {
-	dst.AppendValue(a.row(group)[len(a.inputs)-1])
+	c := &a.cells[len(a.cells)-1]
+	if n := c.numbers.groups[group]; n.valid && c.typ.Storage() == col.StoreInts {
+		dst.AppendInt(n.value)
+	} else {
+		dst.AppendValue(c.value(group))
+	}
 	return nil
 }
 
 func (a *pick) AppendState(dst []col.Values) {
-	for group, held := range a.times.groups {
-		appendIf(&dst[0], held.valid, timestamp(held.value))
-		for arg, v := range a.row(int32(group)) {
-			dst[1+arg].AppendValue(v)
-		}
+	appendOptionals(&dst[0], a.times.groups)
+	for arg := range a.cells {
+		a.cells[arg].appendTo(&dst[1+arg], 0, int32(len(a.times.groups)))
 	}
 }
 
@@ -183,7 +255,7 @@ func (a *pick) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSumma
 		return
 	}
 	end := bit(a.largest)
-	a.offer(group, [2]int64{b.First, b.Last}[end], func(arg int) col.Value {
+	value := func(arg int) col.Value {
 		s, t := args[arg], a.inputs[arg].Type
 		switch {
 		case s.Nulls == b.Rows:
@@ -192,7 +264,12 @@ func (a *pick) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSumma
 			return scalarValue(t, [2]block.Scalar{s.Min, s.Max}[end])
 		}
 		return scalarValue(t, [2]block.Scalar{s.First, s.Last}[end])
-	})
+	}
+	if a.takes(group, [2]int64{b.First, b.Last}[end], new(value(0))) {
+		for arg := range a.cells {
+			a.cells[arg].set(group, value(arg))
+		}
+	}
 }
 
 // extremum is the fast path for MIN and MAX of numbers. Only a companion needs to know the row, so

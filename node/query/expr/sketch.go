@@ -40,10 +40,76 @@ func bindAPercentile(c *call, a *Aggregate) error {
 }
 
 func (a *tDigest) Add(_ []int64, args []col.Values, runs []Run) error {
-	for group, i := range eachRow(runs, args[0].Nulls) {
-		a.add(group, centroid{floatAt(&args[0], i), 1})
+	for r := range denseRuns(runs, args[0].Nulls) {
+		for ; r.To-r.From > maxCentroids; r.From += maxSorted {
+			a.addSorted(Run{r.Group, r.From, min(r.To, r.From+maxSorted)}, &args[0])
+		}
+		for i := r.From; i < r.To; i++ {
+			a.add(r.Group, centroid{floatAt(&args[0], int(i)), 1})
+		}
 	}
 	return nil
+}
+
+// maxSorted bounds the buffers of addSorted, which are on the stack.
+const maxSorted = 2048
+
+// addSorted adds a long run at once. It sorts the values without comparisons, and compresses only once.
+func (a *tDigest) addSorted(r Run, v *col.Values) {
+	keys := make([]uint64, 0, 2*maxSorted)
+	for i := r.From; i < r.To; i++ {
+		if f := floatAt(v, int(i)); isFinite(f) {
+			keys = append(keys, uint64(FloatKey(f))^1<<63)
+		}
+	}
+	old := a.groups[r.Group]
+	total := sortCentroids(old) + float64(len(keys))
+	all := make([]centroid, 0, maxCentroids+maxSorted)
+	for _, key := range sortKeys(keys, keys[len(keys):2*len(keys)]) {
+		f := math.Float64frombits(uint64(flipKey(int64(key ^ 1<<63))))
+		for ; len(old) > 0 && old[0].mean < f; old = old[1:] {
+			all = append(all, old[0])
+		}
+		all = append(all, centroid{f, 1})
+	}
+	if all = append(all, old...); len(all) > maxCentroids {
+		all = compressSorted(all, total)
+	}
+	a.groups[r.Group] = append(alloc.Grow(a.memory, a.groups[r.Group][:0], len(all)), all...)
+}
+
+// flipKey is the inverse of FloatKey, as the bits of a number.
+func flipKey(key int64) int64 {
+	if key < 0 {
+		return -key | math.MinInt64
+	}
+	return key
+}
+
+// sortKeys sorts by one byte after another, and returns either keys or spare, which is as long.
+func sortKeys(keys, spare []uint64) []uint64 {
+	var counts [8][256]uint32
+	for _, key := range keys {
+		for digit := range counts {
+			counts[digit][byte(key>>(8*digit))]++
+		}
+	}
+	for digit := range counts {
+		starts, shift := &counts[digit], uint(8*digit)&63
+		if len(keys) == 0 || int(starts[byte(keys[0]>>shift)]) == len(keys) {
+			continue
+		}
+		at := uint32(0)
+		for i, n := range starts {
+			starts[i], at = at, at+n
+		}
+		for _, key := range keys {
+			spare[starts[byte(key>>shift)]] = key
+			starts[byte(key>>shift)]++
+		}
+		keys, spare = spare, keys
+	}
+	return keys
 }
 
 func (a *tDigest) add(group int32, c centroid) {
@@ -67,8 +133,9 @@ func sortCentroids(list []centroid) (total float64) {
 
 // compress merges adjacent centroids in place, fewer of them towards the ends. It never merges the
 // first or the last, so the minimum and the maximum stay exact.
-func compress(list []centroid) []centroid {
-	total := sortCentroids(list)
+func compress(list []centroid) []centroid { return compressSorted(list, sortCentroids(list)) }
+
+func compressSorted(list []centroid, total float64) []centroid {
 	merged, rank, limit := list[:1], list[0].weight, 0.0
 	for _, c := range list[1 : len(list)-1] {
 		if rank+c.weight <= limit {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"unicode/utf8"
+	"unsafe"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -154,8 +155,9 @@ func gather[T any, Row int32 | uint8](dst, src []T, rows []Row) {
 }
 
 func gatherTexts[Row int32 | uint8](dst, src *col.Values, rows []Row) {
-	if len(dst.Ends) == 0 && src.HasCodes() {
-		gather(alloc.Extend(dst.Memory, &dst.Codes, len(rows)), src.Codes, rows)
+	if codes := dst.UseDictionary(src, len(rows)); codes != nil {
+		gather(codes, src.Codes(), rows)
+		return
 	}
 	for from, to := 0, 0; from < len(rows); from = to {
 		for to < len(rows) && rows[to] == rows[from] {
@@ -177,10 +179,7 @@ func Repeat(dst *col.Values, v col.Value, n int) {
 	case col.StoreFloats:
 		fill(alloc.Extend(dst.Memory, &dst.Floats, n), v.Float)
 	case col.StoreBytes:
-		if len(dst.Ends) == 0 {
-			clear(alloc.Extend(dst.Memory, &dst.Codes, n))
-		}
-		dst.AppendCopies([]byte(v.Text), n)
+		dst.AppendCopies(unsafe.Slice(unsafe.StringData(v.Text), len(v.Text)), n)
 	default:
 		dst.AppendNulls(n)
 	}
@@ -229,7 +228,7 @@ func Sort[T any](list []T, cancelled func() bool, compare func(a, b T) int) {
 func AppendKey(m *alloc.Allocator, dst []byte, v *col.Values, row int) []byte {
 	const fixedBytes = 18 // the key of a JSON number, which is the longest
 	room := fixedBytes
-	if row < len(v.Ends) {
+	if v.HasTexts() {
 		room += 2 * len(v.Bytes(row)) // each byte may be escaped
 	}
 	dst = alloc.Grow(m, dst, room)

@@ -104,3 +104,13 @@ func (s *source) tableIdentity() (keys []sql.Expr) {
 	}
 	return keys
 }
+
+// identityAmong returns the indexes of the keys that are the name of a table or of its database.
+func (s *source) identityAmong(keys []sql.Expr) (indexes []int) {
+	for i, key := range keys {
+		if s.isTableName(key) || s.isDatabaseName(key) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}

@@ -42,6 +42,9 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		return stage{}, err
 	}
 	out := p.aggregated(in, a, keys, values)
+	if h := a.Holding; h != nil && !slices.Equal(h.Order, exec.Indexes(0, len(h.Order))) { // such as PARTITION BY hall, tbname
+		out.Node = sortBy(out.Node, out.holds.exprs, ascending(exec.Indexes(0, len(keys.exprs)+1)...), 0)
+	}
 
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err
@@ -83,7 +86,7 @@ func (p *planner) overRows(q *query, keys, values *exprList, names []sql.Expr, s
 	if err != nil {
 		return nil, nil, err
 	}
-	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty)
+	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty, holding)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -189,9 +192,9 @@ func aggregationOver(inputs *exprList, keys []sql.Expr, time sql.Expr, bound []*
 }
 
 // aggregateInput returns the input of the coordinator's aggregation: partial states if the leaders
-// can compute them, and otherwise rows.
+// can compute them, and otherwise rows. It sets the order of holding, unless that is nil.
 func (p *planner) aggregateInput(
-	q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups,
+	q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups, holding *exec.Holding,
 ) (in *exec.Node, a *exec.Aggregation, err error) {
 	grid, err := p.grid(q, bound)
 	if err != nil {
@@ -220,7 +223,13 @@ func (p *planner) aggregateInput(
 			a.Calls = append(a.Calls, exec.AggregateCall{Aggregate: c, Inputs: exec.Indexes(next, len(c.State))})
 			next += len(c.State)
 		}
-		in, err = p.gather(q.src, q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound)), groups)
+		var byTable []exec.SortKey
+		if holding != nil {
+			holding.Order = q.src.identityAmong(keys)
+			byTable = ascending(holding.Order...)
+		}
+		f := q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound))
+		in, err = p.gather(q.src, f, groups, byTable...)
 		return in, a, err
 	}
 
@@ -231,6 +240,9 @@ func (p *planner) aggregateInput(
 		r.where = q.whereWithTime()
 	}
 	a = aggregationOver(r.columns, keys, cmp.Or(q.src.time, integer(0)), bound)
+	if holding != nil {
+		holding.Order = exec.Indexes(0, len(keys))
+	}
 	a.Required = required
 	a.Grid = grid
 	if inSequence {
@@ -276,15 +288,20 @@ func (q *query) aggregateFragment(keys, values []sql.Expr, independent bool) *sq
 	if w := q.Window; w != nil {
 		f.Window = &sql.Window{Width: w.Width, Offset: w.Offset, AutoOffset: w.AutoOffset, Sliding: w.Sliding}
 	}
-	needed := rowsNeeded(q.Limit)
-	if !independent || needed == 0 || q.Window.Fill != sql.FillNone || len(q.having) > 0 || q.Distinct {
-		return f
-	}
-	if len(q.orderBy) == 0 || q.orderBy[0] == windowColumns[0] || q.orderBy[0] == windowColumns[1] {
-		f.OrderBy = []sql.Order{{Expr: &sql.Ref{Name: "_wstart"}, Desc: len(q.orderBy) > 0 && q.OrderBy[0].Desc}}
+	if needed, descending := q.windowsNeeded(); independent && needed > 0 {
+		f.OrderBy = []sql.Order{{Expr: &sql.Ref{Name: "_wstart"}, Desc: descending}}
 		f.Limit = &sql.Limit{Count: uint64(needed)}
 	}
 	return f
+}
+
+// windowsNeeded returns how many of the first or the last windows of each table suffice for LIMIT, or zero for all.
+func (q *query) windowsNeeded() (n int, descending bool) {
+	byWindow := len(q.orderBy) == 0 || q.orderBy[0] == windowColumns[0] || q.orderBy[0] == windowColumns[1]
+	if q.Window == nil || q.Window.Fill != sql.FillNone || len(q.having) > 0 || q.Distinct || !byWindow {
+		return 0, false
+	}
+	return rowsNeeded(q.Limit), len(q.orderBy) > 0 && q.OrderBy[0].Desc
 }
 
 // sequence plans a session, state, event or count window, and adds what it reads to inputs.

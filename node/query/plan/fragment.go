@@ -80,8 +80,8 @@ func sortKey(column int, o sql.Order) exec.SortKey {
 	return exec.SortKey{Column: column, Desc: o.Desc, NullsLargest: o.Nulls != sql.NullsDefault && (o.Nulls == sql.NullsFirst) == o.Desc}
 }
 
-// gather returns the operator that runs a fragment on the leaders of a table.
-func (p *planner) gather(s *source, f *sql.Select, groups route.Groups) (*exec.Node, error) {
+// gather returns the operator that runs a fragment on the leaders of a table. byTable is as in exec.Gather.
+func (p *planner) gather(s *source, f *sql.Select, groups route.Groups, byTable ...exec.SortKey) (*exec.Node, error) {
 	p.foldDays(f)
 	leaf, err := Leaf(f, groups, p.env, s.table.Schema)
 	if err != nil {
@@ -99,7 +99,7 @@ func (p *planner) gather(s *source, f *sql.Select, groups route.Groups) (*exec.N
 			return page, err
 		}
 	}
-	n := exec.Gather(leaf, sources)
+	n := exec.Gather(leaf, sources, byTable...)
 	n.Detail = func() string {
 		text := fmt.Sprintf("[requests=%d tables=%s", len(sources), accessPath(s.table, leaf))
 		if pages.Load() > 0 {

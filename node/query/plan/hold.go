@@ -62,6 +62,9 @@ func (p *planner) holding(q *query, keys *exprList, bound []*expr.Aggregate) (*e
 	}
 
 	h := &exec.Holding{Span: block.Range{From: span.From, To: min(span.To, p.env.Precision.Of(p.env.Time.Now))}}
+	if needed, descending := q.windowsNeeded(); !descending {
+		h.Windows = needed
+	}
 	edges, err := p.addHeldCalls(h, q.src, keys.exprs, bound)
 	if err != nil || span.From >= span.To {
 		return h, err

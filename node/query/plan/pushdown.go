@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 )
 
-// This file pushes conditions and the choice of columns into a subquery or the queries of a UNION.
+// This file pushes conditions, a limit and the choice of columns into a subquery or the queries of a UNION.
 //
 // A subquery is first planned by itself, because the outer query needs its names and types. When the
 // outer query reads it, it is planned again from its resolved form, with further conditions and fewer items.
@@ -22,6 +22,7 @@ type demand struct {
 	src     *source    // has a field for each column of the relation
 	where   []sql.Expr // conditions on those fields
 	columns []int      // in ascending order, and at least one
+	rows    int        // if positive, the reader needs only so many of the first rows
 }
 
 // narrowed is a relation that was planned for a demand.
@@ -47,6 +48,9 @@ func (s *source) demandOf(r request) demand {
 	d := demand{src: s, where: r.where, columns: s.fieldsIn(slices.Concat(r.columns.exprs, r.where)...)}
 	if len(d.columns) == 0 {
 		d.columns = []int{0}
+	}
+	if len(r.where)+len(r.order) == 0 && !r.distinct {
+		d.rows = r.limit
 	}
 	return d
 }
@@ -102,11 +106,17 @@ func (p *planner) narrow(q *query, first *exec.Node, d demand) (narrowed, error)
 	}
 	conditions := p.appendWindowRange(q, q.innerConditions(d), d)
 	prunes := q.keepsRows() && !q.Distinct && len(d.columns) < len(q.items)
-	if len(conditions) == 0 && !prunes || !p.mayReplan(q, conditions) {
+	readsWindows := q.Window != nil || q.keepsRows() && q.src.table == nil // such as a view of a view
+	limitsWindows := d.rows > 0 && readsWindows && q.Limit == nil
+	if len(conditions) == 0 && !prunes && !limitsWindows || !p.mayReplan(q, conditions) {
 		return whole(first), nil
 	}
 	again, result := *q, whole(first)
 	again.where = slices.Concat(q.where, conditions)
+	if limitsWindows { // with PARTITION BY, that counts for each partition, and so keeps further rows
+		again.Select = new(*q.Select)
+		again.Limit = &sql.Limit{Count: uint64(d.rows)}
+	}
 	if prunes {
 		again.items, result.columns = nil, d.columns
 		for _, column := range d.columns {
@@ -185,7 +195,7 @@ func (p *planner) appendWindowRange(q *query, conditions []sql.Expr, d demand) [
 // unite returns the rows of a UNION for a demand. Duplicates are removed among the first distinct queries.
 func (p *planner) unite(queries []*relation, columns []col.Column, distinct int, d demand) (narrowed, error) {
 	if distinct > 0 {
-		d.columns = exec.Indexes(0, len(columns))
+		d.columns, d.rows = exec.Indexes(0, len(columns)), 0
 	}
 	var inputs []*exec.Node
 	for i, r := range queries {

@@ -67,6 +67,7 @@ type function struct {
 	bytesOfPoint int64 // that a call allocates for each point of its window
 
 	quantile *quantile // nil for other functions
+	change   *change   // likewise
 }
 
 func newFunction(m *alloc.Allocator, s route.Sampling) *function {
@@ -85,23 +86,40 @@ func newFunction(m *alloc.Allocator, s route.Sampling) *function {
 		f.bytesOfPoint = alloc.Size[promql.Sample](1)
 		f.quantile = &quantile{fraction: s.Argument, memory: m}
 	}
+	switch s.Function {
+	case "rate":
+		f.change = &change{isCounter: true, rangeMillis: s.Range.Milliseconds(), divisor: s.Range.Seconds()}
+	case "increase", "delta":
+		f.change = &change{isCounter: s.Function == "increase", rangeMillis: s.Range.Milliseconds()}
+	}
 	return f
 }
 
-// evaluate returns no value or one for a window, which is not empty. The result is valid until the next call.
-func (f *function) evaluate(window []promql.FPoint, end int64) (promql.Vector, error) {
+// begin starts a series.
+func (f *function) begin() {
+	if f.change != nil {
+		f.change.begin()
+	}
+}
+
+// evaluate returns the value for a window, which is not empty. ok is false if there is none.
+func (f *function) evaluate(window []promql.FPoint, end int64) (_ float64, ok bool, _ error) {
 	if len(window) > f.largest {
 		if err := CheckWindows(f.windows, float64(len(window))); err != nil {
-			return nil, err
+			return 0, false, err
 		}
 		f.memory.Charge(f.bytesOfPoint * int64(len(window)-f.largest))
 		f.largest = len(window)
 	}
 
-	if f.quantile != nil {
+	switch {
+	case f.change != nil && len(window) == 1:
+		return 0, false, nil
+	case f.change != nil:
+		return f.change.of(window, end), true, nil
+	case f.quantile != nil:
 		if value, ok := f.quantile.of(window); ok {
-			f.helper.Out = append(f.helper.Out[:0], promql.Sample{F: value})[:0]
-			return f.helper.Out[:1], nil
+			return value, true, nil
 		}
 	}
 
@@ -109,5 +127,8 @@ func (f *function) evaluate(window []promql.FPoint, end int64) (promql.Vector, e
 	f.helper.Ts = end + f.offsetMillis
 	result, _ := f.call(f.scalars, f.window, f.args, &f.helper) // see CanCompute
 	f.helper.Out = result[:0]
-	return result, nil
+	if len(result) == 0 {
+		return 0, false, nil
+	}
+	return result[0].F, true, nil
 }

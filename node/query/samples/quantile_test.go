@@ -30,9 +30,9 @@ func TestQuantileHasTheBitsOfPrometheus(t *testing.T) {
 				}
 			}
 
-			got, err := fast.evaluate(window, 0)
-			want, wantErr := original.evaluate(window, 0)
-			if err != nil || wantErr != nil || len(got) != 1 || math.Float64bits(got[0].F) != math.Float64bits(want[0].F) {
+			got, ok, err := fast.evaluate(window, 0)
+			want, _, wantErr := original.evaluate(window, 0)
+			if err != nil || wantErr != nil || !ok || math.Float64bits(got) != math.Float64bits(want) {
 				t.Fatalf("quantile %v of %v: got %v, %v; want %v, %v", fraction, window, got, err, want, wantErr)
 			}
 		}

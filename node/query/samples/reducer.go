@@ -47,6 +47,9 @@ const (
 	windowWork = maxWork / maxRowPoints
 )
 
+// minMovedSamples is the number of past samples from which the window is moved to the start of its buffer.
+const minMovedSamples = 256
+
 func newReducer(m *alloc.Allocator, in []col.Column, s route.Sampling, p col.Precision) (*reducer, error) {
 	if !isInput(in) {
 		return nil, exec.ErrAltered
@@ -117,6 +120,9 @@ func (r *reducer) Begin(table string, position int64) {
 	r.end = r.endFrom(position)
 	r.emitted = r.end
 	r.samples, r.first = r.samples[:0], 0
+	if r.function != nil {
+		r.function.begin()
+	}
 }
 
 // Add implements exec.Reducer. A window is complete when a row of a later millisecond arrives.
@@ -134,6 +140,9 @@ func (r *reducer) Add(rows *exec.Batch, emit exec.EmitUpTo) error {
 		default:
 			i += r.extendWindow(times[i:], values[i:], rows, i)
 		}
+	}
+	if r.work += len(times); r.work < maxWork { // a series with a single row of output is not copied again
+		return nil
 	}
 	return r.flush(emit)
 }
@@ -181,7 +190,7 @@ func (r *reducer) extendWindow(times []int64, values []float64, rows *exec.Batch
 	for n < len(times) && times[n] <= r.end {
 		n++
 	}
-	if r.first > len(r.samples)/2 {
+	if r.first > max(len(r.samples)/2, minMovedSamples) {
 		r.samples, r.first = slices.Delete(r.samples, 0, r.first), 0
 	}
 	if nulls := rows.Columns[1].Nulls; len(nulls) == 0 && r.precision == col.Millisecond { // the usual case
@@ -223,12 +232,12 @@ func (r *reducer) nextWindow(nextRow int64, emit exec.EmitUpTo) error {
 		r.addPoint(window[len(window)-1])
 		r.first = len(r.samples) // the engine finds that sample for later steps too
 	default:
-		result, err := r.function.evaluate(window, r.end)
+		result, ok, err := r.function.evaluate(window, r.end)
 		if err != nil {
 			return err
 		}
-		if len(result) > 0 {
-			r.addPoint(promql.FPoint{T: r.end, F: result[0].F})
+		if ok {
+			r.addPoint(promql.FPoint{T: r.end, F: result})
 		}
 		r.work += len(window)
 	}

@@ -9,7 +9,7 @@
 //	               (───────]  ...
 //
 // The point of a window is its last sample, or the result of a function such as rate. The functions are
-// Prometheus's own, and receive the same samples as in its engine. Only quantile_over_time has a faster path.
+// Prometheus's own, and receive the same samples as in its engine. quantile.go and rate.go have faster forms of four.
 //
 // Invariant: a point has the bits that the engine would compute. The sums in the summaries of blocks
 // are rounded differently, so they are not used. Only blocks that lie in no window are skipped.
