@@ -1,7 +1,9 @@
 package exec
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -45,22 +47,67 @@ func (s *pageScan) mergePartitions(ctx context.Context) error {
 	}
 
 	s.deadline = time.Now().Add(s.request.Duration)
-	for i, key := range keys {
-		start := route.Position{Key: key, Time: math.MinInt64}
-		if key == s.from.Key {
+	for i := 0; i < len(keys); {
+		start := route.Position{Key: keys[i], Time: math.MinInt64}
+		if keys[i] == s.from.Key {
 			start = s.from
 		}
-		if i > 0 && s.full() {
+		singles := 0
+		for singles < min(maxChunkTables, len(keys)-i) && len(tables[i+singles]) == 1 && keys[i] != s.from.Key {
+			singles++
+		}
+
+		switch {
+		case i > 0 && s.full():
 			s.next = &start
-		} else if err := s.mergeTables(ctx, tables[i], start); err != nil {
+		case singles > 0:
+			err = s.appendSingles(ctx, keys[i:], slices.Concat(tables[i:i+singles]...))
+		default:
+			err = s.mergeTables(ctx, tables[i], start)
+		}
+		if err != nil {
 			return err
 		}
 		if s.next != nil {
-			s.next.Tables = s.tableSet(tables[i:]...)
+			unfinished, _ := slices.BinarySearch(keys, s.next.Key)
+			s.next.Tables = s.tableSet(tables[unfinished:]...)
 			break
 		}
+		i += max(1, singles)
 	}
 	return nil
+}
+
+// appendSingles appends partitions that have one table each. They need no merge, and so share one scan.
+// It sets s.next if the page ends within them.
+func (s *pageScan) appendSingles(ctx context.Context, keys []string, tables []*catalog.Table) error {
+	wanted := 0 // further rows of the current table
+	err := s.read(ctx, tables, tableReader{
+		firstRows: s.Limit,
+		begin: func(int) block.Range {
+			wanted = cmp.Or(s.Limit, math.MaxInt)
+			return s.between(math.MinInt64, math.MaxInt64)
+		},
+		rows: func(_ int, b *Batch, _ int64) error {
+			Append(s.out, b, 0, min(b.Rows, wanted))
+			wanted -= b.Rows
+			return nil
+		},
+		after: func(i int, last int64, _ bool) error {
+			switch {
+			case s.full():
+				s.next = &route.Position{Key: keys[i], Time: last + 1}
+				return errPageFull
+			case wanted <= 0:
+				return scan.ErrStop
+			}
+			return nil
+		},
+	})
+	if errors.Is(err, errPageFull) {
+		return nil
+	}
+	return err
 }
 
 // listPartitions returns the tables of the remaining partitions by encoded key, each in name order.
