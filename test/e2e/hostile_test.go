@@ -30,7 +30,7 @@ var hostileFor = flag.Duration("hostile-for", 8*time.Second, "how long TestHosti
 func startSmallPair(t *testing.T, rows int) *programs.Cluster {
 	c := programs.NewCluster(t, 2)
 	for _, h := range c.Hosts {
-		limitMemory(t, h)
+		limitMemory(t, h, smallHostBytes)
 	}
 	c.Start()
 	for _, s := range []string{

@@ -132,10 +132,10 @@ func emptyColumns(t *testing.T) string {
 
 const smallHostBytes = 2 << 30
 
-// limitMemory makes a host die if it needs more than smallHostBytes.
-func limitMemory(t *testing.T, h *process) {
+// limitMemory makes a host die if it needs more than limit bytes.
+func limitMemory(t *testing.T, h *process, limit int) {
 	h.BinDir = t.TempDir()
-	script := fmt.Sprintf("#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", smallHostBytes>>10, programs.Path("tnode"))
+	script := fmt.Sprintf("#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", limit>>10, programs.Path("tnode"))
 	if err := programs.WriteExecutable(filepath.Join(h.BinDir, "tnode"), []byte(script)); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func TestWorstInputs(t *testing.T) {
 	sample.SkipBulk(t)
 	const limit = smallHostBytes
 	h := programs.NewHost(t, "", "")
-	limitMemory(t, h)
+	limitMemory(t, h, limit)
 	awaitServing(t, h.Start())
 	root := programs.Dial(t, h)
 	now := time.Now().UnixMilli()

@@ -117,3 +117,19 @@ func TestDecodedPagesGetTheRoomThatListsLeave(t *testing.T) {
 		t.Errorf("%d and %d bytes are cached for closed stores", c.bytes, c.entryBytes)
 	}
 }
+
+func TestSeriesShareADecodedPage(t *testing.T) {
+	s := storeWithFiles(t, NewDisk(nil), 1)
+	_, err := countBlocks(s)
+	s.must(err)
+	s.must(os.Truncate(s.files[0].path, 0)) // no page can be read again
+
+	v := s.View(nil, AllTime)
+	defer v.Close()
+	r := v.Reader()
+	defer r.Close()
+	r.Begin(pageBlocks, AllTime)
+	if b, err := r.Next(); b == nil || b.Series != pageBlocks {
+		t.Errorf("got %v, %v for the last series of a cached page", b, err)
+	}
+}
