@@ -410,8 +410,8 @@ func TestLimitReachesWindows(t *testing.T) {
 		run(t, e, fmt.Sprintf("INSERT INTO m%d USING st TAGS (9) VALUES (%d, 10, 'a')", m, start))
 	}
 	const windows = "SELECT _wstart AS ts, SUM(HELD_AVG(v, 2d)) AS kw FROM st INTERVAL(1a)"
-	for _, from := range []string{windows, "SELECT * FROM (" + windows + ")"} {
-		lines, _, err := queryAll(t, e, "SELECT kw FROM ("+from+") LIMIT 100 OFFSET 7")
+	for _, from := range []string{"(" + windows + ")", "(" + windows + ") ORDER BY ts", "(SELECT * FROM (" + windows + "))"} {
+		lines, _, err := queryAll(t, e, "SELECT kw FROM "+from+" LIMIT 100 OFFSET 7")
 		if err != nil || !slices.Equal(lines, slices.Repeat([]string{"3e+01"}, 100)) {
 			t.Errorf("%s: got %q, %v", from, lines, err)
 		}

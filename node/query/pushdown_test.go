@@ -42,6 +42,10 @@ func TestPushdownKeepsResult(t *testing.T) {
 		"SELECT _wstart t, site k, SUM(v) x FROM (SELECT * FROM st) PARTITION BY site INTERVAL(12a) SLIDING(5a)",
 		"SELECT _wstart t, site k, SUM(v) x FROM st WHERE ts >= @0 + 3a PARTITION BY site INTERVAL(7a, AUTO)",
 		"SELECT ts t, COUNT(*) k, CAST(_wstart AS BIGINT) x FROM st WHERE ts >= @0 PARTITION BY ts INTERVAL(7a, AUTO)",
+		"SELECT _wstart t, site k, SUM(INCREASE(v)) x FROM st WHERE ts <= @2 PARTITION BY site INTERVAL(3a)",
+		"SELECT _wstart t, site k, HELD_MAX(v, 9a) x FROM st PARTITION BY site, tbname INTERVAL(2a)",
+		"SELECT _wstart t, 1 k, SUM(HELD_MAX(v, 2a)) x FROM st INTERVAL(1a) HAVING SUM(HELD_MAX(v, 2a)) > 9",
+		"SELECT _wstart t, 1 k, SUM(v) x FROM st INTERVAL(2a) ORDER BY _wstart DESC",
 		"SELECT _wstart t, site k, TWA(v) x FROM st PARTITION BY tbname INTERVAL(10a)",
 		"SELECT _wstart t, site k, CAST(PREV_TS(v) AS BIGINT) x FROM st PARTITION BY site INTERVAL(10a)",
 		"SELECT _wstart t, site k, MAX(v) x FROM st WHERE ts BETWEEN @0 AND @2 PARTITION BY tbname INTERVAL(1a) FILL(PREV)",
@@ -62,6 +66,11 @@ func TestPushdownKeepsResult(t *testing.T) {
 			"SELECT k FROM %s WHERE x IS NULL OR CAST(x AS VARCHAR(9)) = '-0'",
 			"SELECT t FROM %s WHERE k = 1 AND RAND(2) < 0.5",
 			"SELECT COUNT(*) FROM %s",
+			"SELECT * FROM %s LIMIT 5 OFFSET 9",
+			"SELECT * FROM %s ORDER BY t LIMIT 3 OFFSET 4",
+			"SELECT * FROM %s ORDER BY t DESC LIMIT 3",
+			"SELECT * FROM %s ORDER BY x LIMIT 3",
+			"SELECT * FROM %s PARTITION BY k LIMIT 2",
 		} {
 			statement := expand(fmt.Sprintf(outer, "("+subquery+")"))
 			want := run(t, e, expand(fmt.Sprintf(outer, "(SELECT * FROM ("+subquery+") LIMIT 1000000)")))

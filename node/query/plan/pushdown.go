@@ -23,6 +23,7 @@ type demand struct {
 	where   []sql.Expr // conditions on those fields
 	columns []int      // in ascending order, and at least one
 	rows    int        // if positive, the reader needs only so many of the first rows
+	order   []int      // the column in whose ascending order those rows are the first, if any
 }
 
 // narrowed is a relation that was planned for a demand.
@@ -49,8 +50,14 @@ func (s *source) demandOf(r request) demand {
 	if len(d.columns) == 0 {
 		d.columns = []int{0}
 	}
-	if len(r.where)+len(r.order) == 0 && !r.distinct {
+	switch {
+	case len(r.where) > 0 || r.distinct || r.partition > 0:
+	case len(r.order) == 0:
 		d.rows = r.limit
+	case len(r.order) == 1 && !r.order[0].Desc:
+		if column := s.indexOf(r.columns.exprs[r.order[0].Column]); column >= 0 {
+			d.rows, d.order = r.limit, []int{column}
+		}
 	}
 	return d
 }
@@ -107,7 +114,8 @@ func (p *planner) narrow(q *query, first *exec.Node, d demand) (narrowed, error)
 	conditions := p.appendWindowRange(q, q.innerConditions(d), d)
 	prunes := q.keepsRows() && !q.Distinct && len(d.columns) < len(q.items)
 	readsWindows := q.Window != nil || q.keepsRows() && q.src.table == nil // such as a view of a view
-	limitsWindows := d.rows > 0 && readsWindows && q.Limit == nil
+	hasOrder := d.order == nil || q.separateWindows != nil && len(q.orderBy) == 0 && sql.Equal(q.items[d.order[0]], windowColumns[0])
+	limitsWindows := d.rows > 0 && readsWindows && hasOrder && q.Limit == nil
 	if len(conditions) == 0 && !prunes && !limitsWindows || !p.mayReplan(q, conditions) {
 		return whole(first), nil
 	}
@@ -195,7 +203,10 @@ func (p *planner) appendWindowRange(q *query, conditions []sql.Expr, d demand) [
 // unite returns the rows of a UNION for a demand. Duplicates are removed among the first distinct queries.
 func (p *planner) unite(queries []*relation, columns []col.Column, distinct int, d demand) (narrowed, error) {
 	if distinct > 0 {
-		d.columns, d.rows = exec.Indexes(0, len(columns)), 0
+		d.columns = exec.Indexes(0, len(columns))
+	}
+	if distinct > 0 || d.order != nil { // a conversion to the common type could change the order
+		d.rows = 0
 	}
 	var inputs []*exec.Node
 	for i, r := range queries {
