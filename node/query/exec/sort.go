@@ -144,8 +144,9 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 	if hasText || b.Rows < minRadixRows {
 		order, prefixes := sortByPrefix(m, order, b, keys, cancelled)
 		defer alloc.Drop(m, prefixes)
-		for from, to := 0, 0; from < len(order); from = to {
-			for to = from + 1; to < len(order) && (prefixes == nil || prefixes[order[to]] == prefixes[order[from]]); {
+		for from := 0; from < len(order); {
+			to := from + 1
+			for to < len(order) && (prefixes == nil || prefixes[order[to]] == prefixes[order[from]]) {
 				to++
 			}
 			if to-from > 1 {
@@ -153,6 +154,7 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 					return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
 				})
 			}
+			from = to
 		}
 		return order
 	}
