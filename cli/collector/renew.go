@@ -149,7 +149,8 @@ func observe(ctx context.Context, c *client.Client, o outputs) (seen observation
 			return seen, fmt.Errorf("list senders: %w", err)
 		}
 		seen.rate = max(seen.rate, rate)
-		if version, err := telegraf.ParseVersion(sender["telegraf"]); err == nil && (sender["state"] == "active" || sender["state"] == "failing") {
+		isWriting := sender["state"] == "active" || sender["state"] == "failing"
+		if version, err := telegraf.ParseVersion(sender["telegraf"]); err == nil && isWriting {
 			seen.oldest = min(cmp.Or(seen.oldest, version), version)
 		}
 	}
@@ -173,7 +174,8 @@ func (f telegrafFile) advise(log io.Writer, present float64) {
 		fmt.Fprintln(log, f.outputs.Version.Advice())
 	}
 	if f.outputs.MQTT && !f.outputs.Version.Stalls() {
-		fmt.Fprintf(log, "This release needs no regular restart. On its machine, run: rm -f %s && systemctl daemon-reload\n", telegraf.RestartFile)
+		fmt.Fprintf(log, "This release needs no regular restart. On its machine, run: rm -f %s && systemctl daemon-reload\n",
+			telegraf.RestartFile)
 	}
 	fmt.Fprintln(log, "A restart loses Telegraf's backlog, except the messages that a broker keeps. "+
 		"So wait until all hosts are ready and the collector's newest rows have arrived.")

@@ -33,6 +33,9 @@ var notFuzzed = map[string]string{
 	"node/host.ListOldFiles":                            "names of its own directories",
 	"vnode/catalog.WalkObjects":                         "it needs a store, so the fuzz tests of vnode cover it",
 	"node/query/exec.pageScan.tableSet":                 "a hash that it has computed itself",
+	"node/query/exec.sortByPrefix":                      eightBytes,
+	"node/query/exec.runFinder.find":                    eightBytes,
+	"internal/col.EqualPrefix":                          eightBytes,
 	"node/query/expr.binBounds":                         "it needs tables, so FuzzQuery in node/query covers it",
 	"cli/csvfile.csvCodec.parseTime":                    throughCodec,
 	"cli/csvfile/detect.periodOf":                       throughImport,
@@ -98,6 +101,7 @@ const (
 	throughCodec  = "FuzzInfer calls it through the interface codec"
 	throughImport = "the fuzz tests of cli/csvfile reach it with whole files"
 	random        = "random bytes"
+	eightBytes    = "it compares eight bytes at once, and gives them no meaning"
 	fromSystem    = "numbers from the operating system"
 	plainJSON     = "encoding/json decodes a response to its own request into plain fields"
 )

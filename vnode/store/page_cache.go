@@ -84,7 +84,8 @@ func (c *pageListCache) putPage(f *file, x *fileIndex, i int, entries []entry) {
 	}
 	bytes, tries := alloc.Size[entry](cap(entries)), 0
 	for _, other := range c.lists {
-		if tries++; c.hasRoomLocked(bytes) || tries > maxEvictions {
+		tries++
+		if c.hasRoomLocked(bytes) || tries > maxEvictions {
 			break
 		}
 		if other != x {

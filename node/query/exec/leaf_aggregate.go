@@ -228,7 +228,8 @@ func (a *pageAggregation) addSummary(ctx context.Context, i int, b *scan.Summary
 		}
 	}
 	if a.shared.Rows > 0 { // the rows of a group are added in order
-		if a.shared.err = a.deliver(ctx, a.shared.Batch); a.shared.err != nil || t.Grid != nil && t.seekPane(b.First) != nil {
+		a.shared.err = a.deliver(ctx, a.shared.Batch)
+		if a.shared.err != nil || t.Grid != nil && t.seekPane(b.First) != nil {
 			return false
 		}
 	}

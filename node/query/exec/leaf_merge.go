@@ -159,7 +159,8 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 	memory := s.scratch.Fork(ctx)
 	defer memory.Release()
 	m := &timeMerge{pageScan: s, memory: memory, rows: NewBatch(memory, s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
-		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64, tableCount: len(tables), all: tables}
+		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64,
+		tableCount: len(tables), all: tables}
 	if end := start.Time + start.Span; start.Span > 0 && end > start.Time { // unless it overflows
 		m.end.Time = end
 	}

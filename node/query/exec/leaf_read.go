@@ -113,7 +113,8 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 // step counts a piece or a summary. Now and then it yields, and reads the clock.
 func (s *pageScan) step(ctx context.Context) {
 	b := &s.shared
-	if b.steps++; b.steps%stepsPerYield == 0 {
+	b.steps++
+	if b.steps%stepsPerYield == 0 {
 		b.isLate = cpu.Yield(ctx) != nil || s.overdue()
 	}
 }

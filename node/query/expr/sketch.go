@@ -72,7 +72,8 @@ func (a *tDigest) addSorted(r Run, v *col.Values) {
 		}
 		all = append(all, centroid{f, 1})
 	}
-	if all = append(all, old...); len(all) > maxCentroids {
+	all = append(all, old...)
+	if len(all) > maxCentroids {
 		all = compressSorted(all, total)
 	}
 	a.groups[r.Group] = append(alloc.Grow(a.memory, a.groups[r.Group][:0], len(all)), all...)

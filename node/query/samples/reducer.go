@@ -141,7 +141,8 @@ func (r *reducer) Add(rows *exec.Batch, emit exec.EmitUpTo) error {
 			i += r.extendWindow(times[i:], values[i:], rows, i)
 		}
 	}
-	if r.work += len(times); r.work < maxWork { // a series with a single row of output is not copied again
+	r.work += len(times)
+	if r.work < maxWork { // a series with a single row of output is not copied again
 		return nil
 	}
 	return r.flush(emit)
