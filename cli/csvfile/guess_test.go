@@ -148,6 +148,7 @@ func TestHeaderAndTimes(t *testing.T) {
 		{files("Meter,A12\nTime,kWh\n@08:00,1.5"), Options{}, "ok: kwh DOUBLE"},
 		{files("Time,kW,n\n,kW,pieces\n@08:00,1.5,1"), Options{}, "ok: Assuming 1 line of units."},
 		{files("TOA5,st,CR1000,12,os\nTIMESTAMP,RECORD,V\nTS,RN,Volts\n,,Min\n@08:00,1,NAN\n@08:01,2,12"), Options{}, "ok: 2 lines of units"},
+		{files("Time,P,Q\nbad\n@08:00,1.5,2"), Options{}, "1 line would be rejected"},
 		{files("Time,P\nyesterday,1\n@08:00,1.5"), Options{}, "1 line would be rejected"},
 		{files("Time,Note\nyesterday,a\n@08:00,b"), Options{}, "1 line would be rejected"},
 		{files("ts,a\nts,b\n@08:00,1"), Options{}, "seems to be a header"},

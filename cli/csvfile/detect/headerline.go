@@ -152,8 +152,8 @@ func (f *headerFinder) mayNameColumns(above, header scan.Record) bool {
 	return len(names) > count(hasLabel) // one label with one text, as in Meter,A12, is metadata
 }
 
-// findUnits returns the records between header and the first row, if they have no time and no number, and are no header.
-// That row must have a number. Otherwise they could be rows with an invalid time.
+// findUnits returns the records between header and the first row, if they have a field for each column, no time and
+// no number, and are no header. That row must have a number. Otherwise they could be damaged rows.
 func (f *headerFinder) findUnits(header scan.Record) []scan.Record {
 	const maxLines = 3
 	below := f.records[1+slices.IndexFunc(f.records, func(rec scan.Record) bool { return rec.Line == header.Line }):]
@@ -167,6 +167,9 @@ func (f *headerFinder) findUnits(header scan.Record) []scan.Record {
 		places[field.Trim().Text] = i
 	}
 	for _, rec := range below[:n] {
+		if len(rec.Fields) < scan.UsedWidth(header.Fields) {
+			return nil
+		}
 		for i, field := range rec.Fields {
 			// A column may be named after its unit. Any other repeated name shows the header of a further file.
 			place, isName := places[field.Trim().Text]
