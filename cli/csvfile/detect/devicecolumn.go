@@ -90,7 +90,7 @@ var wholeNumber = regexp.MustCompile(`^\d+$`)
 
 func isState(text string) bool { return convert.ContainsFold(convert.CommonStates, text) }
 
-// deviceWord matches the name of a column that says what its values identify.
+// deviceWord matches the name of a column whose values identify devices.
 var deviceWord = regexp.MustCompile(`^(tag|signal|sensor|device|meter|channel|station|serial)_?(name|id|no|number)?$`)
 
 // groupBy returns the rows of each value of a field, or nil if some value cannot be the name of a device.

@@ -188,7 +188,7 @@ func (f *FileHeader) adopt(all *Header, delimiter byte) error {
 	return nil
 }
 
-// zoneOf returns what the names or the units of some fields say about a zone.
+// zoneOf returns the first time zone in the names or the units of some fields.
 func (l *Layout) zoneOf(fields []int) StatedZone {
 	for _, rec := range append([]scan.Record{l.Header}, l.units...) {
 		for _, i := range fields {

@@ -28,7 +28,7 @@ func PlainName(text string, i int) string {
 	return printable.Truncate(strings.Join(words, "_"), sql.MaxName-numberBytes)
 }
 
-// Sign matches what tells A+ from A-, and one unit from another. A hyphen between two words, or between two spaces, is no sign.
+// Sign matches the signs that distinguish A+ from A-, or two units. A hyphen between two words or two spaces is no sign.
 var Sign = regexp.MustCompile(`[+<>−≤≥↑↓‰℃℉\p{Sc}]|[\pL\d][-–]($|[^\pL\d])|(^|[^\pL\d])[-–][\pL\d]|\s[-–]\s*($|[(\[])`)
 
 var (

@@ -24,13 +24,13 @@ var (
 		`(standard|daylight|summer) time)($|\PL)`)
 )
 
-// A StatedZone is what the name of a time column says about its zone. The zero value says nothing.
+// A StatedZone is the time zone in the name of a time column. The zero value means none.
 type StatedZone struct {
 	Name string         // of the column
 	Zone *time.Location // nil if the name leaves the zone open
 }
 
-// zoneIn returns what name says about a zone.
+// zoneIn returns the time zone in name, if any.
 func zoneIn(name string) StatedZone {
 	if zone, err := convert.ParseZone(zonePath.FindString(name)); err == nil && zonePath.MatchString(name) {
 		return StatedZone{name, zone}
