@@ -298,6 +298,8 @@ type Select struct {
 	// NewestFirst reverses the time order of the plain rows within each partition, so that LIMIT keeps
 	// the newest. SQL has no syntax for it; only the translation of InfluxQL sets it.
 	NewestFirst bool
+	// Stored marks a part of a stored view. It may predate a rule, and must keep running.
+	Stored bool
 }
 
 // Union is one branch of a UNION.

@@ -237,6 +237,7 @@ COUNT_WINDOW(rows [, step])`,
 		"without PARTITION BY, NULL_F and VALUE_F do so even if the whole range is empty. " +
 		"PREV, NEXT and VALUE also replace a NULL in a window that has rows. " +
 		"A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
+		"Such a window lasts from its first row to its last; with HELD, it lasts until the next state, and has _wpartial. " +
 		"TRUE_FOR omits shorter windows. A duration without a unit is in the precision of the database.",
 	Examples: []string{
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",

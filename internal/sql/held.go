@@ -16,23 +16,29 @@ import (
 // A stored stream may predate both rules. MakeHeldExplicit restates it so that it keeps both rules and its meaning.
 // Therefore no other code needs to know whether a statement was typed, stored or restored.
 
+// Held is the name of the function HELD.
+const Held = "held"
+
 // HeldAvg is the name of the function HELD_AVG.
 const HeldAvg = "held_avg"
+
+// HeldTotal is the name of the function HELD_TOTAL.
+const HeldTotal = "held_total"
 
 // PreviousHeld is the name of the function PREV_HELD.
 const PreviousHeld = "prev_held"
 
 // IsHeldFigure reports whether name is that of HELD_AVG, or of another function that takes a star and a limit like it.
 func IsHeldFigure(name string) bool {
-	return slices.Contains([]string{HeldAvg, "held_total", "held_min", "held_max", "held_starts", "held_longest"}, name)
+	return slices.Contains([]string{HeldAvg, HeldTotal, "held_min", "held_max", "held_starts", "held_longest"}, name)
 }
 
 // impliedHoldLimit is the limit of a HELD_AVG that states none, in a stored stream.
 var impliedHoldLimit = Duration{N: 366, Unit: 'd'}
 
-// HeldCall returns e if it is a call of HELD_AVG with arguments, and otherwise nil.
+// HeldCall returns e if it is a call of HELD_AVG or HELD_TOTAL with arguments, and otherwise nil. A stream may have these.
 func HeldCall(e Expr) *Call {
-	if c, ok := e.(*Call); ok && c.Name == HeldAvg && len(c.Args) > 0 {
+	if c, ok := e.(*Call); ok && (c.Name == HeldAvg || c.Name == HeldTotal) && len(c.Args) > 0 {
 		return c
 	}
 	return nil
@@ -40,7 +46,7 @@ func HeldCall(e Expr) *Call {
 
 // CheckHoldLimit refuses a call of a held function that states no limit.
 func CheckHoldLimit(c *Call) error {
-	holds := IsHeldFigure(c.Name) || c.Name == PreviousHeld
+	holds := IsHeldFigure(c.Name) || c.Name == PreviousHeld || c.Name == Held
 	if !holds || len(c.Args) != 1 {
 		return nil
 	}
@@ -53,6 +59,13 @@ func CheckHoldLimit(c *Call) error {
 		"If all devices are polled, allow a few missed polls, as in %[1]s(%[2]s, 1h). "+
 		"If some send only changes, allow their longest time without a change, as in %[1]s(%[2]s, 30d). "+
 		"See tnode help data/queries#values-that-are-sent-on-change", strings.ToUpper(c.Name), Brief(c.Args[0]))
+}
+
+// MisplacedHeld returns the error for a HELD at a position of the statement at which it has no meaning.
+func MisplacedHeld(pos int) error {
+	return &Error{Code: errcode.NotSupported, Pos: pos, Text: UnsupportedUse("HELD in this place",
+		"HELD describes time, and not rows. Use it in STATE_WINDOW, in PARTITION BY or GROUP BY beside an aggregate, "+
+			"or within a held function or INCREASE. See tnode help data/reports").Error()}
 }
 
 // TestedValue returns a column that a condition of WHERE tests, and for which isValue is true, or nil. It ignores those
@@ -68,16 +81,16 @@ func TestedValue(condition Expr, isValue func(*Ref) bool) (tested *Ref) {
 	return tested
 }
 
-// CheckHeldCondition refuses a condition of WHERE that has a TestedValue, in a statement with HELD_AVG.
+// CheckHeldCondition refuses a condition of WHERE that has a TestedValue, in a stream with a HeldCall.
 func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) error {
 	r := TestedValue(condition, isValue)
 	if r == nil {
 		return nil
 	}
-	return UnsupportedUse("HELD_AVG with a condition on the column "+r.Name+" in WHERE",
+	return UnsupportedUse("a held value with a condition on the column "+r.Name+" in WHERE",
 		"the previous value would be held through the excluded time. "+
-			"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0), 1h) / HELD_AVG(kw > 5, 1h). "+
-			"A stream stores both means, and the query divides them. "+
+			"For a mean while running, store two means, and divide them in the query: "+
+			"HELD_AVG(IF(kw > 5, kw, 0), 1h) / HELD_AVG(kw > 5, 1h). "+
 			"To skip bad readings, and hold the last good one, write WHERE IF(quality = 'good', kw, NULL) IS NOT NULL")
 }
 

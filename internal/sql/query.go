@@ -62,7 +62,7 @@ func (p *parser) branch() *Select {
 	if p.selects > maxSelects {
 		p.fail(errorf(errcode.Syntax, "more than %d SELECTs in one statement", maxSelects))
 	}
-	s := &Select{Distinct: !p.acceptModifier("all") && p.accept("distinct"), Tags: p.accept("tags")}
+	s := &Select{Distinct: !p.acceptModifier("all") && p.accept("distinct"), Tags: p.accept("tags"), Stored: p.stored}
 	s.Items = p.items()
 	if p.accept("from") {
 		s.From = p.sources()

@@ -27,6 +27,7 @@ type Session struct {
 	Import   bool           // the client has declared its rows to be history, with "Prefer: import"
 	Itemizes bool           // the client gets a list of its rejected lines, as it does with Import
 	Copies   bool           // the rows come from another table or database, like those of a stream, or with "Prefer: import=copy"
+	Stream   bool           // the statement computes or checks the results of a stream
 	// NoViews hides all views. An alarm or a stream must not run another account's query with its own rights,
 	// even if a view has taken the name of its dropped table.
 	NoViews bool

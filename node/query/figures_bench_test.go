@@ -60,6 +60,36 @@ func BenchmarkFigures(b *testing.B) {
 	}
 }
 
+// BenchmarkHeldGroups measures held states and keys, with the rows of BenchmarkFigures. It reports the CPU time of each,
+// and its ratio to that of HELD_TOTAL of the same columns. The target is at most 3.
+func BenchmarkHeldGroups(b *testing.B) {
+	e, where := createPumps(b, 8, 30, 8640)
+	from := " FROM pumps WHERE " + where + " PARTITION BY tbname"
+	const night = "TO_CHAR(ts, 'hh24') < '07'"
+	for _, c := range []struct{ name, query, argument string }{
+		{"state", "HELD_TOTAL(kw, 2d)" + from + " STATE_WINDOW(HELD(run, 2d))", "IF(run, kw, 0)"},
+		{"state-alone", "_wduration" + from + " STATE_WINDOW(HELD(run, 2d))", "run"},
+		{"key", "HELD_TOTAL(kw, 2d)" + from + ", HELD(run, 2d) INTERVAL(1d)", "IF(run, kw, 0)"},
+		{"key-increase", "INCREASE(HELD(total, 1m), 100000)" + from + ", HELD(run, 2d)", "IF(run, total, 0)"},
+		{"flickering-key", "HELD_TOTAL(run, 2d)" + from + ", HELD(kw, 2d) > 25", "IF(run, kw, 0)"},
+		{"tariff", "HELD_TOTAL(kw, 2d)" + from + ", " + night + " INTERVAL(1d)", "kw"},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			var spent [2]time.Duration
+			for b.Loop() {
+				for i, statement := range []string{c.query, "HELD_TOTAL(" + c.argument + ", 2d)" + from + " INTERVAL(1d)"} {
+					before := cpuTime(b)
+					run(b, e, "SELECT "+statement)
+					spent[i] += cpuTime(b) - before
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(1000*spent[0].Seconds()/float64(b.N), "cpu-ms")
+			b.ReportMetric(spent[0].Seconds()/spent[1].Seconds(), "of-HELD_TOTAL")
+		})
+	}
+}
+
 // BenchmarkDayOfView reads one day from views of 4 pumps, each with a row every 5 minutes. It reports the CPU time
 // with ten years of rows, and its ratio to that with one month. The target is at most 2.
 func BenchmarkDayOfView(b *testing.B) {

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -108,6 +109,7 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 		s.env = expr.Env{
 			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone, Reading: session.Reading},
 			User: session.User, Database: session.Database, Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
+			InStream: session.Stream, HasOldHosts: !s.cluster.View().Level.Has(level.Eighth),
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(outcome.OfRead(err), text)

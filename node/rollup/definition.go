@@ -36,7 +36,7 @@ type definition struct {
 	wildcard     bool     // the statement has db.*
 
 	heldStar *sql.Call // the item HELD_AVG(*), which functions lists as AVG; nil without one
-	holds    bool      // an item is HELD_AVG
+	holds    bool      // an item is HELD_AVG or HELD_TOTAL
 
 	isNew bool // see chain.isNew
 }
@@ -68,7 +68,7 @@ func compile(q *sql.CreateStream, precision col.Precision, local *time.Location)
 	}
 
 	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, Zone: zone}
-	d.session.Reading, d.session.Copies = sql.ReadAsStored, true
+	d.session.Reading, d.session.Copies, d.session.Stream = sql.ReadAsStored, true, true
 	env := &expr.Env{Time: sql.TimeContext{Zone: zone}, Precision: precision}
 	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (d *definition) separateStars() error {
 		held := sql.HeldCall(item.Expr)
 		d.holds = d.holds || held != nil
 		switch {
-		case held != nil && item.Alias == "" && sql.Equal(held.Args[0], &sql.Star{}):
+		case held != nil && held.Name == sql.HeldAvg && item.Alias == "" && sql.Equal(held.Args[0], &sql.Star{}):
 			d.heldStar = held
 			d.functions = slices.Insert(d.functions, 0, "avg")
 		case i < 0 || item.Alias != "":
@@ -190,16 +190,16 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "the result of a window must depend only on its rows")
 		case f.MultiRow:
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "a window must have one row of results")
-		case f.Name == sql.HeldAvg:
+		case f.Name == sql.HeldAvg, f.Name == sql.HeldTotal:
 			if e != d.Query.Items[item].Expr {
-				return sql.UnsupportedInStream("HELD_AVG within an expression",
+				return sql.UnsupportedInStream(strings.ToUpper(f.Name)+" within an expression",
 					"select it by itself, and compute the rest when you query the target")
 			}
 		case f.Name == previousHeld:
 			return sql.UnsupportedInStream("PREV_HELD", "select HELD_AVG with MIN and MAX, which then include that value")
-		case f.Holds:
+		case f.Holds, f.Name == sql.Held:
 			return sql.UnsupportedInStream(strings.ToUpper(f.Name),
-				"use it in a query of the raw rows, or store HELD_AVG, MIN, MAX, FIRST and LAST, and query those")
+				"use it in a query of the raw rows, or store HELD_AVG, HELD_TOTAL, MIN, MAX, FIRST and LAST, and query those")
 		case f.Interpolates && len(e.Args) > 0:
 			d.interpolated = append(d.interpolated, interpolation{e.Args[0], item})
 		}
@@ -223,8 +223,8 @@ func (d *definition) checkSource(tags []col.Column) error {
 	// After its rows have expired, a mean is continued from one stored value (held.go).
 	for _, item := range d.Query.Items {
 		if c := sql.HeldCall(item.Expr); c != nil && readsSeveralColumns(c) {
-			return sql.UnsupportedInStream("HELD_AVG of several columns",
-				"each may change in a row of its own; store HELD_AVG of each, or use it in a query of the raw rows")
+			return sql.UnsupportedInStream(strings.ToUpper(c.Name)+" of several columns",
+				"each may change in a row of its own; store a result for each, or use it in a query of the raw rows")
 		}
 	}
 	return nil

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file has the steps of a pass that only HELD_AVG needs. Its result depends on the previous value,
+// This file has the steps of a pass that only HELD_AVG and HELD_TOTAL need. Such a result depends on the previous value,
 // and exists in windows without rows. That has four consequences. The example in doc.go shows the second and the third.
 //
 //   - The future stays marked, so each window is computed when it closes (pass.run).
@@ -26,13 +26,14 @@ import (
 //     each window beside the mean, and the pass continues from there (continueLostValues).
 //   - A table without rows must not expire while its value is held (Service.Expirable).
 
-// A hold is a call of HELD_AVG in a projection. The comments name the columns for HELD_AVG(flow, 10d).
+// A hold is a call of HELD_AVG or HELD_TOTAL in a projection. The comments name the columns for HELD_AVG(flow, 10d).
 type hold struct {
 	mean   int       // the index of flow, which has the result of the call
 	last   int       // the index of flow__last
 	counts []measure // those that protect the mean: _n_flow
 	value  sql.Expr  // the first argument
 	limit  int64     // the second argument, in the database's precision
+	unit   int64     // that of HELD_TOTAL, in the same precision; zero for HELD_AVG
 
 	extremes []extreme // flow__min and flow__max, if the stream has them
 }
@@ -127,9 +128,10 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 		}
 		// The lost value is held up to the first window for which the source has a value of its own.
 		for w := c.window(span.From); w.From < span.To; w = c.window(w.To) {
+			end := min(w.To, c.precision.Of(c.service.Now()))
 			if row := c.results[name][w.From]; hasValue(row, h.mean) {
 				if first, ok := firstTimes[name]; ok {
-					row[h.mean].Float = meanWithLead(row[h.mean].Float, held, first, w.From, min(w.To, c.precision.Of(c.service.Now())))
+					row[h.mean].Float = h.withLead(row[h.mean].Float, held, first, w.From, end)
 					if w.From < min(first, held.Until) {
 						h.extendExtremes(row, held.Value)
 					}
@@ -147,6 +149,9 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 				row := c.results.row(c.memory, name, w.From, len(c.pr.columns))
 				c.pr.setWindow(row, w)
 				row[h.mean] = col.Value{Type: col.TypeDouble, Float: held.Value}
+				if h.unit > 0 {
+					row[h.mean].Float = h.withLead(0, held, end, w.From, end)
+				}
 				h.extendExtremes(row, held.Value)
 			}
 		}
@@ -154,15 +159,18 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 	return nil
 }
 
-// meanWithLead returns the mean in [from, to), given that in [first, to) and the value before first.
-// For example, 26 for the last 18 hours of a day, and 70 before them, make 37.
-func meanWithLead(mean float64, held expr.Held, first, from, to int64) float64 {
+// withLead returns the result in [from, to), given that in [first, to) and the value before first.
+// For example, a mean of 26 for the last 18 hours of a day, and 70 before them, make 37.
+func (h hold) withLead(result float64, held expr.Held, first, from, to int64) float64 {
 	leadEnd := min(first, held.Until)
 	if leadEnd <= from {
-		return mean
+		return result
 	}
 	lead, rest := float64(leadEnd-from), float64(max(to-first, 0))
-	return mean + (held.Value-mean)*lead/(lead+rest)
+	if h.unit > 0 {
+		return result + held.Value*lead/float64(h.unit)
+	}
+	return result + (held.Value-result)*lead/(lead+rest)
 }
 
 // findLostValues sets values to the last value in span that the target has and the source has lost, for each

@@ -95,7 +95,7 @@ func (p *projection) add(c column) int {
 	return len(p.columns) - 1
 }
 
-// addHolds finds the calls of HELD_AVG. For one in the column x, it adds x__last unless another result has
+// addHolds finds the calls of HELD_AVG and HELD_TOTAL. For one in the column x, it adds x__last unless another result has
 // the last value of the argument.
 func (l *layout) addHolds(p *projection) {
 	for mean, c := range p.columns {
@@ -109,13 +109,13 @@ func (l *layout) addHolds(p *projection) {
 		if last < 0 {
 			last = p.add(column{fit.ResultColumn(c.name, "last"), lastValue, c.reads})
 		}
-		p.holds = append(p.holds, hold{
-			mean:     mean,
-			last:     last,
-			value:    held.Args[0],
-			limit:    expr.HoldLimit(held, l.precision),
-			extremes: l.extremesOf(p, held.Args[0]),
-		})
+		h := hold{mean: mean, last: last, value: held.Args[0], limit: expr.HoldLimit(held, l.precision)}
+		if held.Name == sql.HeldTotal {
+			h.unit = expr.HoldUnit(held, l.precision)
+		} else {
+			h.extremes = l.extremesOf(p, h.value)
+		}
+		p.holds = append(p.holds, h)
 	}
 }
 

@@ -99,3 +99,38 @@ func upgradeHeldValues(t *testing.T, before, now string) {
 	c.awaitLevel(level.Newest)
 	round()
 }
+
+// upgradeCounters checks that each version computes the figures of a report with the leaders of the other.
+func upgradeCounters(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	a, b := c.Hosts[0], c.Hosts[1]
+	c.must("CREATE DATABASE plant REPLICA 2 VGROUPS 2")
+	c.must("CREATE STABLE plant.meters (ts TIMESTAMP, young INT, dips INT) TAGS (k INT)")
+	start := time.Now().Add(-time.Hour).UnixMilli()
+	for table := range 4 {
+		c.must(fmt.Sprintf("INSERT INTO plant.m%d USING plant.meters TAGS (1) VALUES (%d, 1, 500) (%d, 4, 0) (%d, 9, 510)",
+			table, start, start+1000, start+2000))
+	}
+
+	check := func(h *programs.Process, call, want string) {
+		t.Helper()
+		statement := fmt.Sprintf("SELECT SUM(%s) FROM plant.meters WHERE ts < %d", call, start+3000)
+		if got := programs.Query(t, programs.Dial(t, h), statement).Text(0, 0); got != want {
+			t.Errorf("%s through %s: got %s, want %s", call, h.HTTP, got, want)
+		}
+	}
+	checkBoth := func() {
+		t.Helper()
+		check(a, "INCREASE(young)", "32")
+		check(b, "INCREASE(young)", "32")
+		check(b, "INCREASE(dips)", "40")
+		check(b, "HELD_AVG(NULLIF(young, 4), 1h)", "20")
+	}
+	c.upgrade(b, now)
+	checkBoth()
+	c.upgrade(a, before) // the new version now leads all groups
+	checkBoth()
+	c.upgrade(a, now)
+	c.awaitLevel(level.Newest)
+	checkBoth()
+}

@@ -44,6 +44,7 @@ func TestRollingUpgrade(t *testing.T) {
 		"pipe removals":    upgradePipeRemovals,
 		"summaries":        upgradeSummaries,
 		"held values":      upgradeHeldValues,
+		"counters":         upgradeCounters,
 		"alarms on values": upgradeAlarms,
 		"pipes":            upgradePipes,
 		"future rows":      upgradeFutureLimit,

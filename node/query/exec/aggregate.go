@@ -35,7 +35,7 @@ type Aggregation struct {
 	Required *Node
 	// OmitNull returns no row if all calls yield NULL. It requires that there is at most one group.
 	OmitNull bool
-	// Holding is set if a call has expr.Function.Holds. It excludes Sequence and overlapping windows.
+	// Holding is set if a call has expr.Function.Holds, or if a key or the state is held. It excludes Sequence and overlapping windows.
 	Holding *Holding
 }
 
@@ -63,21 +63,23 @@ func appendWindow(columns []col.Values, start, end int64) {
 // keys, WindowColumns and the results of the calls. Rows are sorted by key and then by window. With a Holding,
 // only the keys of its Order count.
 func Aggregate(in *Node, a *Aggregation) *Node {
-	keys := pick(in.Columns, a.Keys)
-	columns := slices.Concat(keys, WindowColumns)
+	keys, division := pick(in.Columns, a.Keys), &Division{}
+	inputs := withKeys(in, a.Required)
+	if a.Holding != nil {
+		division = cmp.Or(a.Holding.Division, division)
+		inputs = append(inputs, a.Holding.inputs()...)
+	}
+
+	columns := slices.Concat(keys, division.keyColumns(), WindowColumns)
 	for _, c := range a.Calls {
 		columns = append(columns, c.Column)
 	}
-
+	if division.State != nil {
+		columns = append(columns, PartialColumn, division.State.X.Column)
+	}
 	name := "Aggregate"
 	if a.Partial {
 		name = "Merge aggregates"
-	}
-	inputs := withKeys(in, a.Required)
-	if a.Holding != nil {
-		for _, e := range a.Holding.Edges {
-			inputs = append(inputs, e.Node)
-		}
 	}
 
 	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
@@ -86,7 +88,7 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 		}
 		out := newBuilder(m, columns, emit)
 		if a.Holding != nil {
-			return newHolder(a, keys, m, out).run(ctx, in)
+			return runHolding(ctx, a, in, m, out)
 		}
 
 		t := newGroupTable(a, keys, m, m)
@@ -100,6 +102,18 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 		}
 		return t.emitResults(ctx, out)
 	}, inputs...)
+}
+
+// runHolding is the body of Aggregate for an aggregation with a Holding.
+func runHolding(ctx context.Context, a *Aggregation, in *Node, m *alloc.Allocator, out *builder) error {
+	tables, err := readHeldTables(ctx, a, pick(in.Columns, a.Keys), m)
+	switch {
+	case err != nil:
+		return err
+	case a.Holding.Division != nil:
+		return newDivider(tables, out).run(ctx, in)
+	}
+	return (&holder{heldTables: tables, out: out}).run(ctx, in)
 }
 
 // withKeys returns the inputs that EXPLAIN shows for an operator with an optional input of keys.
@@ -453,27 +467,35 @@ func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
 
 // emitResults emits the output of Aggregate.
 func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
-	order, keys := t.sortedGroups(ctx), len(t.partitions.keys.Columns)
+	order := t.sortedGroups(ctx)
 	t.complete(order)
 	if t.Calls[0].Function.MultiRow {
 		return t.emitRowsOfGroups(order, out)
 	}
 
-	results := out.Columns[keys+len(WindowColumns):]
 	for groups := range slices.Chunk(order, out.maxRows) {
-		t.appendGroups(out.Batch, groups)
-		for i, acc := range t.accumulators {
-			for _, index := range groups {
-				if err := acc.AppendResult(&results[i], index); err != nil {
-					return err
-				}
-			}
+		if err := t.appendResults(out.Batch, t.accumulators, groups); err != nil {
+			return err
 		}
-		out.Rows = len(groups)
 		if err := out.flush(); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// appendResults appends the keys, the WindowColumns and the result of each accumulator for some groups.
+func (t *groupTable) appendResults(out *Batch, accumulators []expr.Accumulator, groups []int32) error {
+	t.appendGroups(out, groups)
+	results := out.Columns[len(t.partitions.keys.Columns)+len(WindowColumns):]
+	for i, acc := range accumulators {
+		for _, index := range groups {
+			if err := acc.AppendResult(&results[i], index); err != nil {
+				return err
+			}
+		}
+	}
+	out.Rows += len(groups)
 	return nil
 }
 

@@ -186,8 +186,8 @@ type Interpolation struct {
 	From, To, Every int64 // the instants; To is inclusive
 	// Calendar, if set, returns instant n, which is From + n*Every except for changes of the clocks.
 	Calendar func(n int64) int64
-	// NotNull lists inputs. A row with NULL in one of them only shows that its partition exists.
-	NotNull []int
+	// SkipsNull means that a row with NULL in the first of Inputs only shows that its partition exists.
+	SkipsNull bool
 	// Required, if set, returns the keys of one partition, which is filled if the input is empty.
 	Required *Node
 }
@@ -324,7 +324,7 @@ func (p *interpolator) add(b *Batch, from, to int, begins bool) error {
 	}
 	before := p.lastRow()
 	for row := from; row < to; row++ {
-		if slices.ContainsFunc(p.NotNull, func(column int) bool { return b.Columns[column].Nulls.Get(row) }) {
+		if p.SkipsNull && b.Columns[p.Inputs[0]].Nulls.Get(row) {
 			continue
 		}
 		after := rowRef{b, row}

@@ -23,10 +23,16 @@ type Aggregate struct {
 	NeedsTime  bool // the result is meaningless without timestamps
 	NeedsOrder bool // the rows of each group must arrive in ascending time
 
-	// These fields serve the functions with Function.Holds, whose accumulator is a Holder.
-	HoldLimit int64    // the longest time for which a value is held; zero for INCREASE
+	// These fields serve the functions with Function.Holds; see holder.go. The planner may change them before New.
 	HeldArg   sql.Expr // the argument x
-	Input     HeldInput
+	HoldLimit int64    // the longest time for which a value is held; zero for INCREASE without HELD
+	IsCounter bool     // the call is INCREASE
+	HasDips   bool     // the call needs Around.LastJump
+	IsCarried bool     // see Carry
+	IsDivided bool     // the accumulator is a Follower, and no Holder
+	// HoldsResult is the rule of HELD_AVG and PREV_HELD in a stream, which continues a mean from the stored LAST(x).
+	// x is then held like a column, and the rows after now count.
+	HoldsResult bool
 
 	call   *call
 	inputs []col.Column // the types of Args

@@ -70,7 +70,12 @@ func init() {
 }
 
 // Lookup returns the function with a lower-case name or alias, or nil if there is none.
-func Lookup(name string) *Function { return functionsByName[name] }
+func Lookup(name string) *Function {
+	if name == CounterState {
+		return counterState
+	}
+	return functionsByName[name]
+}
 
 // Functions returns all functions, in the order of the manual.
 func Functions() (all []*Function) {
@@ -188,7 +193,7 @@ type call struct {
 // bind resolves a call of a function of the given kind.
 func (c *compiler) bind(e *sql.Call, kind Kind) (*call, error) {
 	f := Lookup(e.Name)
-	if f == nil {
+	if f == nil || f == counterState && !c.InFragment {
 		return nil, noFunctionError(e)
 	}
 	if f.Kind != kind {

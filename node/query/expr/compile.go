@@ -26,6 +26,10 @@ type Env struct {
 	// StrictText makes it an error to use a text that is not constant as a number or a time, a
 	// duration as a number, the result of inexact arithmetic as an integer, or a 64-bit integer as a DOUBLE.
 	StrictText bool
+
+	InStream    bool // the statement computes the results of a stream; see Aggregate.HoldsResult
+	InFragment  bool // the statement is a coordinator's request to a leader
+	HasOldHosts bool // a leader may be below feature level 8, and lack CounterState
 }
 
 func (env *Env) isCancelled() bool { return env.Cancelled != nil && env.Cancelled() }

@@ -46,6 +46,7 @@ var (
 	numberX       = numberClass.named("x")
 	signalX       = signalClass.named("x")
 	holdLimit     = durationClass.named("limit")
+	rolloverParam = numberClass.named("rollover").constant().optional()
 	textS         = textClass.named("s")
 	bytesS        = bytesClass.named("s")
 	timeT         = timeClass.named("t")
@@ -316,12 +317,14 @@ var sections = []struct {
 			Example:     "SELECT IRATE(depth) FROM well"},
 	}},
 	{"Held values and counters", []*Function{
+		{Name: sql.Held, params: params{anyClass.named("column"), holdLimit}, scalar: refuseHeld,
+			Description: "The held value of a column, for the clauses above. In a held function, it replaces the function's limit for that column.",
+			Example: "SELECT mark, _wstart, _wduration, _wpartial FROM well WHERE ts < '2026-03-01T06:02:00Z' " +
+				"STATE_WINDOW(HELD(mark, 45s))"},
 		{Name: sql.HeldAvg, Holds: true, params: params{signalX, holdLimit}, aggregate: figureMean.bind,
-			Description: "The mean over the known time. For a condition, that is the share of the time in which it was true. " +
-				"If x reads only one column, two rules differ: a row in which x is NULL is skipped, so the previous result " +
-				"stays held, and rows after now count.",
-			Example: "SELECT _wstart, HELD_AVG(mark = 'low', 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
-		{Name: "held_total", Holds: true, params: params{signalX, holdLimit, timeUnit.optional()},
+			Description: "The mean over the known time. For a condition, that is the share of the time in which it was true.",
+			Example:     "SELECT _wstart, HELD_AVG(mark = 'low', 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
+		{Name: sql.HeldTotal, Holds: true, params: params{signalX, holdLimit, timeUnit.optional()},
 			aggregate: figureTotal.bind,
 			Description: "The sum of each value times its duration, in units of `unit`, which defaults to 1h. " +
 				"It gives kWh from kW, and for a condition the hours in which it was true. " +
@@ -342,23 +345,33 @@ var sections = []struct {
 			Description: "The longest unbroken time in which x is true, in units of `unit`, which defaults to 1h. " +
 				"Unknown time and the bounds of the window end it. It is 0 if x is never true.",
 			Example: "SELECT HELD_LONGEST(litres < 42, 1h, 1s) FROM well"},
-		{Name: sql.PreviousHeld, Holds: true, params: params{signalX, holdLimit}, aggregate: bindPreviousHeld,
+		{Name: sql.PreviousHeld, Holds: true, params: params{signalX, holdLimit}, aggregate: figurePrevious.bind,
 			Description: "The earlier value that HELD_AVG holds at the start of the window. It is NULL if a value lies exactly " +
 				"at the start, or if none is held.",
 			Example: "SELECT _wstart, PREV_HELD(depth, 1h) FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
-		{Name: "increase", Holds: true, params: params{numberX, numberClass.named("rollover").constant().optional()},
-			aggregate: bindIncrease,
+		{Name: "increase", Holds: true, params: params{numberX, rolloverParam}, aggregate: bindIncrease,
 			Description: "What a meter or counter has gained, as a DOUBLE. A reading is a row in which x is not NULL. " +
 				"The step between two readings is spread evenly over the time between them, however long that is. " +
 				"So it also uses the nearest reading on each side of the time range. " +
-				"The time before the first reading and after the last is unknown.\n\n" +
+				"The time before the first reading and after the last is unknown. " +
+				"A *jump* is a step of more than a tenth of the larger reading.\n\n" +
 				"| from reading a to reading b | step |\n| --- | --- |\n" +
-				"| b is at least a | b - a |\n" +
-				"| a drop, with a positive `rollover` | rollover - a + b, if that is from 0 to a tenth of `rollover` |\n" +
-				"| a drop to 0 or more, with `rollover` 0 | b, because the counter has restarted from zero |\n" +
-				"| any other drop, such as a meter swap | unknown, so it adds nothing |\n\n" +
-				"For a meter that shows 99999 and then 0, `rollover` is 100000. `INCREASE(NULLIF(x, 0))` skips a false 0. " +
-				"A new meter with a higher reading looks like consumption, so give it a new table.",
+				"| no jump | b - a, even if that is negative, so a flickering digit adds nothing |\n" +
+				"| a jump down, with a positive `rollover` | rollover - a + b, if that is from 0 to a tenth of `rollover` |\n" +
+				"| a jump down to 0 or more, with `rollover` 0 | b, because the counter has restarted from zero |\n" +
+				"| any other jump down, such as a meter swap | unknown, so it adds nothing |\n" +
+				"| a jump up that ends a dip | what makes the whole dip add up to its net gain |\n" +
+				"| any other jump up | b - a |\n\n" +
+				"A *dip* is a jump down whose next jump returns, within a day, to at least nine tenths of the earlier reading. " +
+				"So 5658, 0, 5670 gains 12. With `rollover` 0 there are no dips; `NULLIF(x, 0)` then skips a false 0. " +
+				"For a meter that shows 99999 and then 0, `rollover` is 100000. " +
+				"A new meter with a higher reading looks like consumption, so give it a new table.\n\n" +
+				"- `INCREASE(HELD(column, limit))` suits a meter that sends only changes. It gains nothing while a reading is held. " +
+				"The step is spread over the rest of the gap, or else lies just before the next reading. " +
+				"A held state or key requires this form.\n" +
+				"- `INCREASE(IF(condition, x, NULL))`, or with 0, counts only the time in which a condition on the timestamp and tags is true. " +
+				"A factor for that time, such as a price, multiplies the result, because it would make the readings jump.\n" +
+				"- A condition on another column is refused, because the step would bridge the excluded time.",
 			Example: "SELECT INCREASE(litres, 0) FROM well WHERE ts >= '2026-03-01T06:00:10Z'"},
 	}},
 	{"Selector functions", []*Function{
@@ -411,7 +424,8 @@ var sections = []struct {
 			Description: "Like STATECOUNT, but gives the time since the first of those values.",
 			Example:     "SELECT STATEDURATION(litres, 'GT', 40, 1s) FROM well"},
 		{Name: "interp", params: params{fixedClass.named("x"), flagParam("ignore_null").optional()}, Kind: KindInterp,
-			Description: "The value at each time of RANGE and EVERY. FILL says how to compute it if no row has that time.",
+			Description: "The value at each time of RANGE and EVERY. FILL says how to compute it if no row has that time. " +
+				"With ignore_null 1, each call skips the rows in which its own x is NULL.",
 			Example: "SELECT _irowts, INTERP(depth) FROM well RANGE('2026-03-01T06:00:40Z', '2026-03-01T06:01:00Z') " +
 				"EVERY(10s) FILL(LINEAR)"},
 	}},

@@ -158,18 +158,30 @@ which a working device is silent. The value from before the time range counts to
 - The time is *unknown* while x is NULL, or while one of its columns has no held value. That is
   so even if OR would not need that column.
 - x is a number or a condition. Any number but 0 is true, and true counts as 1.
-- x is computed again only when one of its columns has a value. Within x, the timestamp is that of this row.
+- Within x, the timestamp follows the clock: it is the start of the current minute.
+- A held column is never NULL, so IS NULL of it is refused, and so is a default for HELD, as with IFNULL.
 - In place of x, a star stands for each column that is a number or a boolean.
 
 **Rules for the held functions and INCREASE.**
 
 - Only known time counts, if it lies within the window and the time range, and before now. Without any, the result is NULL.
 - A window is returned if it has a row, or if a function has a result in it. FILL adds the others.
-  Only INTERVAL makes windows, and it cannot have SLIDING.
+  Only INTERVAL, without SLIDING, and a held state make windows.
 - WHERE may have one time range, conditions on tags, and IS NOT NULL. It may test no value, because the function would
-  bridge the rows that it removes. Put such a condition into x. If x reads several columns, IS NOT NULL is refused too.
+  bridge the rows that it removes. Put such a condition into x. If several columns are held together, IS NOT NULL is refused too.
 - They read a table, and not a subquery or a view. A super table needs PARTITION BY tbname, or an aggregate across tables.
-- A stream accepts only HELD_AVG, and only of one column.
+- A stream accepts only HELD_AVG and HELD_TOTAL, of one column and without NULL in x. There, HELD_AVG also counts the rows after now.
+
+**Held states and keys.** A clause with HELD divides the time, and one without it divides the rows. Each column of such a clause
+needs HELD, and may have any type. The select list and HAVING may omit the HELDs. Ordinary aggregates see the rows within that time.
+
+- STATE_WINDOW makes a window of each longest stretch with the same state and keys. The windows cover the time range, up to now.
+  Without a start, they begin at the first row. Unknown time is a window whose state is NULL.
+  A table has no windows if the range has none of its rows, and nothing about it is known there.
+- PARTIAL is true if a window touches an end of the range, now, or an unknown state. TRUE_FOR keeps such a window, because it may be longer.
+  For whole windows, start the range earlier, and test WEND in HAVING. A condition on a view does that too, but reads all rows.
+- In PARTITION BY and GROUP BY, each instant belongs to the group of its key, or to NULL. A change of the key ends a run of HELD_LONGEST.
+  Beside a held function or INCREASE, a key may also be a function of the timestamp, such as a tariff.
 
 **Across tables.** SUM, AVG, MIN, MAX and COUNT may enclose an expression of these functions and of tags. The inner
 functions run for each table and window. The outer one combines the tables of the partition, and skips NULL.
@@ -186,7 +198,9 @@ the fewest known hours among them. SUM(HELD_MAX(kw, 2d)) adds peaks of different
 
 // sectionIntroductions has the rules that the functions of a section share.
 var sectionIntroductions = map[string]string{
-	"Held values and counters": strings.NewReplacer("LIMIT", "`limit`", "SQL\n", "```sql\n", "END\n", "```\n").Replace(heldIntroduction),
+	"Held values and counters": strings.NewReplacer(
+		"LIMIT", "`limit`", "PARTIAL", "`_wpartial`", "WEND", "`_wend`", "SQL\n", "```sql\n", "END\n", "```\n",
+	).Replace(heldIntroduction),
 }
 
 // The manual includes the result of each example, so it is also a test of every function.

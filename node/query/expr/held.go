@@ -1,8 +1,8 @@
 package expr
 
 import (
+	"cmp"
 	"math"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -16,8 +16,8 @@ import (
 //	                               ●━━━━╸
 //	            [  lead    |  first to last|  tail   )  window
 //
-// The accumulator covers the time from the first to the last value of a window. The executor then adds the
-// lead and the tail (exec/hold.go).
+// The rows and the partial states of a window cover the time from its first to its last value. Hold then adds the
+// lead and the tail. As a Follower, the accumulator knows the lead before it receives the rows.
 
 // HoldLimit returns how long a call of a held function holds a value, in the unit of p. The result is not positive
 // if the call's second argument is missing or invalid.
@@ -27,6 +27,17 @@ func HoldLimit(c *sql.Call, p col.Precision) int64 {
 		d, _ = c.Args[1].(sql.Duration)
 	}
 	ticks, _ := d.Ticks(p)
+	return ticks
+}
+
+// HoldUnit returns the unit of time of a call of HELD_TOTAL or HELD_LONGEST, in the unit of p.
+func HoldUnit(c *sql.Call, p col.Precision) int64 {
+	unit := sql.Duration{N: 1, Unit: 'h'}
+	if len(c.Args) > 2 {
+		given, _ := c.Args[2].(sql.Duration)
+		unit = cmp.Or(given, unit)
+	}
+	ticks, _ := unit.Ticks(p)
 	return ticks
 }
 
@@ -40,35 +51,23 @@ type Held struct {
 var NotHeld = Held{Until: math.MinInt64}
 
 // HeldFrom returns a number or a boolean of the time ts, which is held for at most limit.
-func HeldFrom(v col.Value, ts, limit int64) Held { return Held{asFloat(v), lapse(ts, limit)} }
+func HeldFrom(v col.Value, ts, limit int64) Held { return HeldUntil(v, Lapse(ts, limit)) }
+
+// HeldUntil returns a number or a boolean that lapses at until, or NotHeld if v is NULL.
+func HeldUntil(v col.Value, until int64) Held {
+	if v.IsNull() {
+		return NotHeld
+	}
+	return Held{asFloat(v), until}
+}
 
 // HeldValue returns a number or a boolean as HELD_AVG reads it.
 func HeldValue(v col.Value) float64 { return asFloat(v) }
 
-func lapse(ts, limit int64) int64 { return min(ts, math.MaxInt64-limit) + limit }
+// Lapse returns the time at which a value of the time ts lapses.
+func Lapse(ts, limit int64) int64 { return min(ts, math.MaxInt64-limit) + limit }
 
 func (h Held) isTrueAt(ts int64) bool { return ts < h.Until && h.Value != 0 }
-
-// Sample is a value of a table. The zero Sample, whose value is NULL, means that there is none.
-type Sample struct {
-	Time  int64 // for an expression of several columns, the time of the oldest value
-	Value col.Value
-}
-
-// Holder is implemented by the accumulators of the functions with Function.Holds. After all rows of a table have
-// been added, the executor passes through its windows in time order.
-type Holder interface {
-	// Begin starts a table. groups are its windows that have rows, in time order. before and after are the
-	// nearest values outside the time range of the query. Only INCREASE needs after.
-	Begin(groups []int32, before, after Sample)
-	// Hold extends the next window to the time range [from, to), which may be empty. It is called for each
-	// of groups, and for windows without rows between them.
-	Hold(group int32, from, to int64)
-	// Covers reports whether the value is known at ts, if there is no row between the last window and ts.
-	Covers(ts int64) bool
-	// Clear empties a group, so that it can serve the next window without rows.
-	Clear(group int32)
-}
 
 // figure is what a held function computes from a curve.
 type figure uint8
@@ -80,12 +79,15 @@ const (
 	figureMax
 	figureStarts
 	figureLongest
+	figurePrevious // the value of the lead
 )
 
 // stepCurve summarizes the time [first, last) of a step curve. The value at last has not been held yet.
 type stepCurve struct {
 	valid       bool // there is a value, which may be unknown
 	beginsTrue  bool // the value at first is true
+	isPastLead  bool // for figurePrevious, the first value has been replaced or held
+	hasLead     bool // for figurePrevious, result has a value
 	first, last int64
 	held        Held    // the value at last
 	known       float64 // the length of the time in which the value is known
@@ -114,45 +116,30 @@ func (f figure) stateColumns() int {
 }
 
 // heldCurves computes a held function. The rows and the partial states of a group must arrive in ascending time.
+//
+// Add takes x and its only column, and skips the rows in which that column is NULL. If only x is NULL, the value
+// is unknown. With Aggregate.IsCarried, the time at which x lapses takes the place of the column.
 type heldCurves struct {
 	states[stepCurve]
-	figure      figure
-	input       HeldInput
-	limit, unit int64
-	now         int64 // rows from this time on are ignored
+	figure                 figure
+	isCarried, holdsResult bool
+	limit, unit            int64
+	now                    int64 // rows from this time on are ignored
 
-	previous Held // the value after the last window that Hold has seen
+	previous Held  // the value after the last window or piece
+	entered  int32 // the group of the current piece
 }
 
-// HeldInput says what the arguments of Accumulator.Add are for a function with Function.Holds.
-type HeldInput uint8
+// HoldColumn completes a call of a held function whose argument reads only this column.
+func (a *Aggregate) HoldColumn(column sql.Expr) { a.Args = []sql.Expr{a.HeldArg, column} }
 
-const (
-	// HeldResult has only x, and skips the rows in which x is NULL. It serves INCREASE and PREV_HELD. It also serves
-	// HELD_AVG of one column, because stored streams continue that mean from LAST(x).
-	HeldResult HeldInput = iota
-	// HeldColumn has x and its only column. It skips the rows in which the column is NULL. If only x is NULL,
-	// the value is unknown.
-	HeldColumn
-	// HeldColumns is like HeldColumn. In place of the column, it has the time of the oldest value from which
-	// the executor has computed x.
-	HeldColumns
-)
-
-// HoldColumns completes a call with Function.Holds. columns are the stored columns that its argument reads, and
-// at least one.
-func (a *Aggregate) HoldColumns(columns []sql.Expr) {
-	switch {
-	case a.HoldLimit == 0: // the columns of a reading are in one row
-	case len(columns) > 1: // a page lacks the values that earlier pages hold, so there is no partial state
-		a.Input, a.Args, a.State = HeldColumns, columns, nil
-	case a.Function.Name != sql.HeldAvg && a.Function.Name != sql.PreviousHeld:
-		a.Input, a.Args = HeldColumn, []sql.Expr{a.HeldArg, columns[0]}
-	}
-}
+// Carry completes a call of a held function whose argument the executor computes, from held columns and the clock.
+// A page lacks the values that earlier pages hold, so there is no partial state.
+func (a *Aggregate) Carry() { a.IsCarried, a.Args, a.State = true, nil, nil }
 
 func (f figure) bind(c *call, a *Aggregate) error {
 	a.HoldLimit, a.HeldArg = HoldLimit(c.source, c.Precision), a.Args[0]
+	a.HoldsResult = (c.InStream || c.InFragment) && (f == figureMean || f == figurePrevious)
 	a.Column, a.NeedsTime, a.NeedsOrder = doubleType, true, true
 	if f == figureStarts {
 		a.Column = bigintType
@@ -164,22 +151,23 @@ func (f figure) bind(c *call, a *Aggregate) error {
 
 func newHeldCurves(f figure, a *Aggregate) *heldCurves {
 	c := a.call
-	h := &heldCurves{figure: f, input: a.Input, limit: a.HoldLimit, unit: 1, now: c.Precision.Of(c.Time.Now)}
+	h := &heldCurves{figure: f, isCarried: a.IsCarried, holdsResult: a.HoldsResult, limit: a.HoldLimit, unit: 1}
 	if f == figureTotal || f == figureLongest {
-		h.unit = c.option(2, int64(time.Hour/c.Precision.Unit()))
+		h.unit = HoldUnit(c.source, c.Precision)
 	}
-	if a.Input == HeldResult { // a stream also summarizes a device whose clock is ahead
+	h.now = c.Precision.Of(c.Time.Now)
+	if a.HoldsResult { // a stream also summarizes a device whose clock is ahead
 		h.now = math.MaxInt64
 	}
 	return h
 }
 
-// hold returns a value that is held from the time since.
-func (a *heldCurves) hold(value float64, isNull bool, since int64) Held {
-	if isNull {
+// heldAt returns a row of x as a value that lapses at until.
+func heldAt(x *col.Values, row int, until int64) Held {
+	if x.Nulls.Get(row) {
 		return NotHeld
 	}
-	return Held{value, lapse(since, a.limit)}
+	return Held{floatAt(x, row), until}
 }
 
 // advance holds the last value of s until ts, at which next replaces it.
@@ -196,6 +184,10 @@ func (a *heldCurves) advance(s *stepCurve, ts int64, next Held) {
 			if value != 0 {
 				s.extendTail(end)
 			}
+		case figurePrevious:
+			if !s.isPastLead {
+				s.result, s.hasLead = value, true
+			}
 		}
 		s.known += duration
 	}
@@ -209,6 +201,8 @@ func (a *heldCurves) advance(s *stepCurve, ts int64, next Held) {
 		if value == 0 || end < ts {
 			s.tailStart = ts
 		}
+	case figurePrevious:
+		s.isPastLead = true
 	}
 	s.last, s.held = ts, next
 }
@@ -262,14 +256,14 @@ func (a *heldCurves) join(s, later *stepCurve) {
 }
 
 func (a *heldCurves) Add(times []int64, args []col.Values, runs []Run) error {
-	x, since := &args[0], times
-	if a.input == HeldColumns {
-		since = args[1].Ints
+	x, since, limit := &args[0], times, a.limit
+	if a.isCarried {
+		since, limit = args[1].Ints, 0
 	}
 	for r := range denseRuns(runs, args[len(args)-1].Nulls) {
 		s := &a.groups[r.Group]
 		for i := int(r.From); i < int(r.To) && times[i] < a.now; i++ {
-			value := a.hold(floatAt(x, i), x.Nulls.Get(i), since[i])
+			value := heldAt(x, i, Lapse(since[i], limit))
 			if s.valid {
 				a.advance(s, times[i], value)
 			} else {
@@ -301,7 +295,7 @@ func (a *heldCurves) AppendState(dst []col.Values) {
 func (a *heldCurves) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, state[0].Nulls) {
 		s := stepCurve{valid: true, first: state[0].Ints[i], last: state[1].Ints[i], result: state[3].Floats[i], known: state[4].Floats[i]}
-		s.held = a.hold(state[2].Floats[i], state[2].Nulls.Get(i), s.last)
+		s.held = heldAt(&state[2], i, Lapse(s.last, a.limit))
 		if len(state) > 5 {
 			s.beginsTrue = state[5].Ints[i] != 0
 		}
@@ -312,16 +306,14 @@ func (a *heldCurves) Merge(state []col.Values, runs []Run) {
 	}
 }
 
-func (a *heldCurves) Begin(_ []int32, before, _ Sample) {
-	a.previous = a.hold(asFloat(before.Value), before.Value.IsNull(), before.Time)
-}
+func (a *heldCurves) Begin(_ []int32, around *Around) { a.previous = around.Held }
 
 func (a *heldCurves) Covers(ts int64) bool { return ts < a.previous.Until }
 
 func (a *heldCurves) Hold(group int32, from, to int64) {
 	s := &a.groups[group]
 	if !s.valid && a.figure == figureMean { // dividing the area could change the last digit of the value
-		*s = stepCurve{valid: from < min(to, a.previous.Until), held: a.previous}
+		*s = stepCurve{result: a.previous.Value, known: float64(bit(from < min(to, a.previous.Until)))}
 		return
 	}
 
@@ -331,42 +323,54 @@ func (a *heldCurves) Hold(group int32, from, to int64) {
 	}
 	a.previous = window.held
 	a.advance(&window, to, window.held) // the same value is no start
-	window.valid = window.known > 0 || a.input == HeldResult
 	*s = window
 }
+
+func (a *heldCurves) Start(around *Around) { a.previous = around.Held }
+
+func (a *heldCurves) MayKnow(ts int64, _ bool) bool { return a.Covers(ts) }
+
+func (a *heldCurves) Enter(group int32, ts int64, _ col.Value) {
+	a.entered = group
+	switch s := &a.groups[group]; {
+	case !s.valid:
+		*s = curveAt(ts, a.previous)
+	case s.last < ts: // the time since the group's last piece counts as unknown, which ends a run
+		s.held = NotHeld
+		a.advance(s, ts, a.previous)
+	}
+}
+
+func (a *heldCurves) Leave(ts int64) {
+	s := &a.groups[a.entered]
+	a.advance(s, ts, s.held)
+	a.previous = s.held
+}
+
+func (a *heldCurves) End() {}
+
+func (a *heldCurves) Knows(group int32) bool { return a.groups[group].known > 0 }
 
 func (a *heldCurves) AppendResult(dst *col.Values, group int32) error {
 	s := &a.groups[group]
 	var result col.Value
 	switch {
+	case a.figure == figurePrevious:
+		appendIf(dst, s.hasLead, finite(s.result))
+		return nil
+	case s.known == 0: // a stream stores the last value of a window that begins after now
+		appendIf(dst, s.valid && a.holdsResult, finite(s.held.Value))
+		return nil
 	case a.figure == figureStarts:
 		result = integer(int64(s.result))
-	case a.figure != figureMean:
-		result = finite(s.result / float64(a.unit))
-	case s.known > 0:
+	case a.figure == figureMean:
 		result = finite(s.result / s.known)
 	default:
-		result = finite(s.held.Value)
+		result = finite(s.result / float64(a.unit))
 	}
-	appendIf(dst, s.valid, result)
+	dst.AppendValue(result)
 	return nil
 }
 
-// previousHeld computes PREV_HELD, the value of the lead. It shares the partial state of HELD_AVG.
-type previousHeld struct{ heldCurves }
-
-func bindPreviousHeld(c *call, a *Aggregate) error {
-	err := figureMean.bind(c, a)
-	a.create = func() Accumulator { return &previousHeld{*newHeldCurves(figureMean, a)} }
-	return err
-}
-
-// Hold reduces the group's curve to the previous value, which AppendResult then returns.
-func (a *previousHeld) Hold(group int32, from, to int64) {
-	s, previous := &a.groups[group], a.previous
-	leadEnd := to
-	if s.valid {
-		leadEnd, a.previous = s.first, s.held
-	}
-	*s = stepCurve{valid: from < min(leadEnd, previous.Until), held: previous}
-}
+// refuseHeld compiles a HELD that the planner has not taken out of an expression.
+func refuseHeld(c *call) (*Expr, error) { return nil, sql.MisplacedHeld(c.source.Pos) }

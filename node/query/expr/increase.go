@@ -2,27 +2,50 @@ package expr
 
 import (
 	"math"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
-// This file implements INCREASE. The accumulator adds the steps between the readings of a window. The executor
-// then adds the window's share of each step that crosses one of its bounds (exec/hold.go).
+// This file implements INCREASE, with the steps of counter.go. The accumulator adds the steps between the readings of
+// a window. Hold then adds the window's share of each step that crosses one of its bounds.
 
-// reading is a value of a counter. bits has the bits of a float, or an integer plus counters.zero, so
-// that the difference of two 64-bit integers is exact.
-type reading struct {
-	time int64
-	bits uint64
+// LongestDip is the longest time in which a counter may return from a drop.
+const LongestDip = 24 * time.Hour
+
+// CounterState is the name of a function that only fragments may call. It has the arguments and the partial state of
+// INCREASE. Its result is the last jump of the counter.
+const CounterState = "_counter"
+
+var counterState = &Function{
+	Name: CounterState, Kind: KindAggregate, params: params{numberX, rolloverParam}, aggregate: bindCounterState,
+}
+
+// gain is a sum of steps.
+type gain struct {
+	sum   float64
+	known bool // a step has been added
+}
+
+func (g *gain) add(step float64, known bool) {
+	if known {
+		g.sum += step
+		g.known = true
+	}
 }
 
 // readings summarizes the readings of one group. It is also the partial state.
 type readings struct {
-	valid       bool // there is a reading
-	known       bool // a step has been added
+	// gain lacks the step of the first jump, because that depends on the readings before the group.
+	gain
 	first, last reading
-	sum         float64
+	valid       bool  // there is a reading
+	jumps       int32 // one more than an index in counters.jumps; zero if there is no jump
 }
+
+// outerJumps are the first and the last jump among some readings.
+type outerJumps struct{ first, last jump }
 
 // gap is a step that is spread evenly over the time [from, to).
 type gap struct {
@@ -36,118 +59,122 @@ var unknownGap = gap{from: math.MinInt64, to: math.MinInt64}
 // counters computes INCREASE. The rows and the partial states of a group must arrive in ascending time.
 type counters struct {
 	states[readings]
-	isFloat bool
-	zero    uint64 // the bits of the integer 0
-	now     int64  // rows from this time on are ignored
+	counterRule
+	jumps []outerJumps
+	limit int64 // how long a reading is held; zero without HELD
+	now   int64 // rows from this time on are ignored
 
-	// rollover is negative if the call has none. rolloverRest is what a float64 lacks of a large integer.
-	rollover, rolloverRest float64
-
-	// The position of Hold in the current table:
-	gap   gap     // after the last reading so far
-	later []int32 // the groups after the one in which gap ends
-	after Sample
+	// The position in the current table:
+	around       *Around
+	previous     jump    // the last jump so far
+	knowsJump    bool    // otherwise previous may lie before the time range
+	plateau, gap gap     // the time in which the last reading so far is held, and the step after that
+	later        []int32 // the groups after the one in which gap ends
 }
 
+// readingsState lists the columns of a partial state. In a fragment, INCREASE itself lacks the last one, because it
+// is then called by a coordinator below feature level 8.
+var readingsState = []col.Column{
+	timestampType, bigintType, timestampType, bigintType, doubleType, {Type: col.TypeVarBinary, Length: 2 * jumpBytes},
+}
+
+const jumpsColumn = 5
+
 func bindIncrease(c *call, a *Aggregate) error {
+	initial, err := bindCounter(c, a)
+	a.Column = doubleType
+	if c.InFragment {
+		a.State = readingsState[:jumpsColumn]
+	}
+	a.create = func() Accumulator {
+		initial.limit = a.HoldLimit
+		if a.IsDivided {
+			return &dividedCounters{counters: initial}
+		}
+		return new(initial)
+	}
+	return err
+}
+
+func bindCounterState(c *call, a *Aggregate) error {
+	initial, err := bindCounter(c, a)
+	a.Column = readingsState[jumpsColumn]
+	a.create = func() Accumulator { return &lastJumps{initial} }
+	return err
+}
+
+// bindCounter does what bindIncrease and bindCounterState share. It returns an accumulator without groups.
+func bindCounter(c *call, a *Aggregate) (counters, error) {
 	t := c.args[0].Column.Type
-	initial := counters{isFloat: isFloat(t), now: c.Precision.Of(c.Time.Now), rollover: -1}
-	if !isUnsigned(t) {
-		initial.zero = 1 << 63
+	rule := counterRule{isFloat: isFloat(t), longestDip: int64(LongestDip / c.Precision.Unit()), rollover: -1}
+	if !rule.isFloat && !isUnsigned(t) {
+		rule.zero = 1 << 63
 	}
 	if len(c.args) > 1 {
 		v := c.args[1].value
-		initial.rollover = asFloat(v)
-		if initial.rollover < 0 {
-			return c.invalidValue("rollover must be the reading at which the counter returns to 0, or 0 for a counter that restarts")
+		rule.rollover = asFloat(v)
+		if rule.rollover < 0 {
+			return counters{}, c.invalidValue("rollover must be the reading at which the counter returns to 0, or 0 for a counter that restarts")
 		}
 		if v.Type.Integer() {
-			initial.rollover, initial.rolloverRest = splitInteger(uint64(v.Int))
+			rule.rollover, rule.rolloverRest = splitInteger(uint64(v.Int))
 		}
 	}
 
-	a.HeldArg = a.Args[0]
-	a.Column, a.NeedsTime, a.NeedsOrder = doubleType, true, true
-	a.State = []col.Column{timestampType, bigintType, timestampType, bigintType, doubleType}
-	a.create = func() Accumulator { return new(initial) }
-	return nil
-}
-
-// splitInteger returns two floats whose exact sum is n. rest is zero if one float suffices.
-func splitInteger(n uint64) (most, rest float64) {
-	const lostBits = 1<<(64-53) - 1
-	if n < 1<<53 {
-		return float64(n), 0
+	a.HeldArg, a.IsCounter, a.HasDips = a.Args[0], true, rule.rollover != 0
+	a.NeedsTime, a.NeedsOrder = true, true
+	if !c.HasOldHosts {
+		a.State = readingsState
 	}
-	return float64(n &^ lostBits), float64(n & lostBits)
-}
-
-// step returns the increase from one reading to the next, and whether it is known.
-func (a *counters) step(from, to uint64) (float64, bool) {
-	if a.isFloat {
-		x, y := math.Float64frombits(from), math.Float64frombits(to)
-		if y >= x || !isFinite(y-x) {
-			return y - x, isFinite(y - x)
-		}
-		return a.stepOfDrop(y, a.rollover-x+y)
-	}
-
-	if to >= from {
-		return float64(to - from), true
-	}
-	restarted := -1.0
-	if to >= a.zero {
-		restarted = float64(to - a.zero)
-	}
-	drop, dropRest := splitInteger(from - to)
-	return a.stepOfDrop(restarted, (a.rollover-drop)+(a.rolloverRest-dropRest))
-}
-
-// stepOfDrop chooses between the steps of a counter that has restarted, and of one that has rolled over.
-func (a *counters) stepOfDrop(restarted, rolledOver float64) (float64, bool) {
-	if a.rollover == 0 {
-		return restarted, restarted >= 0
-	}
-	// A larger step is more likely a new meter, or one that has run backwards a little.
-	return rolledOver, rolledOver >= 0 && rolledOver <= a.rollover/10
+	return counters{counterRule: rule, now: c.Precision.Of(c.Time.Now)}, nil
 }
 
 // add appends a reading to s.
 func (a *counters) add(s *readings, r reading) {
-	if !s.valid {
+	switch step := a.difference(s.last, r); {
+	case !s.valid:
 		s.valid, s.first = true, r
-	} else if step, known := a.step(s.last.bits, r.bits); known {
-		s.sum += step
-		s.known = true
+	case isJump(a.number(s.last), step):
+		a.addJump(s, jump{s.last, r})
+	default:
+		s.add(step, isFinite(step))
 	}
 	s.last = r
 }
 
+// addJump records the next jump of s.
+func (a *counters) addJump(s *readings, j jump) {
+	if s.jumps == 0 {
+		a.jumps = alloc.Append(a.memory, a.jumps, outerJumps{j, j})
+		s.jumps = int32(len(a.jumps))
+		return
+	}
+	outer := &a.jumps[s.jumps-1]
+	s.add(a.stepOfJump(j, outer.last))
+	outer.last = j
+}
+
 func (a *counters) Add(times []int64, args []col.Values, runs []Run) error {
-	x := &args[0]
-	for r := range denseRuns(runs, x.Nulls) {
-		s := &a.groups[r.Group]
-		for i := int(r.From); i < int(r.To) && times[i] < a.now; i++ {
-			if a.isFloat {
-				a.add(s, reading{times[i], math.Float64bits(x.Floats[i])})
-			} else {
-				a.add(s, reading{times[i], uint64(x.Ints[i]) + a.zero})
-			}
-		}
+	for r := range denseRuns(runs, args[0].Nulls) {
+		a.addRun(&a.groups[r.Group], times, &args[0], r)
 	}
 	return nil
 }
 
-func (a *counters) readingOf(s Sample) reading {
-	if a.isFloat {
-		return reading{s.Time, math.Float64bits(s.Value.Float)}
+// addRun appends some rows of x, which are not NULL, to s.
+func (a *counters) addRun(s *readings, times []int64, x *col.Values, r Run) {
+	for i := int(r.From); i < int(r.To) && times[i] < a.now; i++ {
+		a.add(s, a.readingAt(x, i, times[i]))
 	}
-	return reading{s.Time, uint64(s.Value.Int) + a.zero}
 }
 
 func (a *counters) AppendState(dst []col.Values) {
-	for i := range a.groups {
-		s := &a.groups[i]
+	for _, s := range a.groups {
+		if len(dst) > jumpsColumn {
+			dst[jumpsColumn].AppendValue(a.encodeJumps(&s))
+		} else if s.jumps > 0 {
+			s.add(a.stepOfJump(a.jumps[s.jumps-1].first, jump{}))
+		}
 		appendIf(&dst[0], s.valid, timestamp(s.first.time))
 		dst[1].AppendInt(int64(s.first.bits))
 		dst[2].AppendInt(s.last.time)
@@ -156,29 +183,83 @@ func (a *counters) AppendState(dst []col.Values) {
 	}
 }
 
+// encodeJumps returns the last and then the first jump of s, or NULL.
+func (a *counters) encodeJumps(s *readings) col.Value {
+	if s.jumps == 0 {
+		return col.Value{}
+	}
+	outer := &a.jumps[s.jumps-1]
+	return col.Value{Type: col.TypeVarBinary, Text: string(outer.first.append(outer.last.append(make([]byte, 0, 2*jumpBytes))))}
+}
+
 func (a *counters) Merge(state []col.Values, runs []Run) {
 	for group, i := range eachRow(runs, state[0].Nulls) {
 		s := &a.groups[group]
 		a.add(s, reading{state[0].Ints[i], uint64(state[1].Ints[i])})
 		s.last = reading{state[2].Ints[i], uint64(state[3].Ints[i])}
-		if !state[4].Nulls.Get(i) {
-			s.sum += state[4].Floats[i]
-			s.known = true
+		s.add(state[4].Floats[i], !state[4].Nulls.Get(i))
+		if jumps := &state[jumpsColumn]; !jumps.Nulls.Get(i) {
+			encoded := jumps.Bytes(i)
+			a.addJump(s, jumpAt(encoded[min(jumpBytes, len(encoded)):]))
+			a.jumps[s.jumps-1].last = jumpAt(encoded)
 		}
 	}
 }
 
-func (a *counters) Begin(groups []int32, before, after Sample) {
-	a.later, a.after = groups, after
-	a.openGap(a.readingOf(before), !before.Value.IsNull())
+// Start begins a table.
+func (a *counters) Start(around *Around) {
+	a.around, a.previous, a.knowsJump = around, jump{}, around.Before.Value.IsNull()
 }
 
-// openGap sets a.gap to the step from a reading, if that exists, to the next reading of the table.
+// nextStep returns the next step of the table, and whether it is known.
+func (a *counters) nextStep(from, to reading) (step float64, known bool) {
+	step = a.difference(from, to)
+	if !isJump(a.number(from), step) {
+		return step, isFinite(step)
+	}
+
+	j := jump{from, to}
+	if !a.knowsJump && a.mayEndDip(j) {
+		a.previous = jumpAt([]byte(a.around.LastJump(max(to.time, math.MinInt64+a.longestDip) - a.longestDip).Text))
+	}
+	step, known = a.stepOfJump(j, a.previous)
+	a.previous, a.knowsJump = j, true
+	return step, known
+}
+
+// addFirstJump completes the gain of the table's next readings. It follows the step to their first reading.
+func (a *counters) addFirstJump(s *readings) {
+	if s.jumps > 0 {
+		outer := a.jumps[s.jumps-1]
+		s.add(a.nextStep(outer.first.from, outer.first.to))
+		a.previous = outer.last
+	}
+}
+
+// spreadFrom returns the time at which the step between two readings begins. A held reading gains nothing, so
+// the step lies after its limit, or else just before the next reading.
+func (a *counters) spreadFrom(from, to reading) int64 {
+	return min(Lapse(from.time, a.limit), to.time-1)
+}
+
+func (a *counters) Begin(groups []int32, around *Around) {
+	a.Start(around)
+	a.later = groups
+	a.openGap(a.readingOf(around.Before), !around.Before.Value.IsNull())
+}
+
+// openGap sets a.plateau and a.gap for the time from a reading, if that exists, to the next reading of the table.
 func (a *counters) openGap(from reading, exists bool) {
 	to, found := a.nextReading()
-	a.gap = unknownGap
-	if step, known := a.step(from.bits, to.bits); exists && found && known {
-		a.gap = gap{from.time, to.time, step}
+	a.plateau, a.gap = unknownGap, unknownGap
+	if exists && a.limit > 0 {
+		a.plateau = gap{from: from.time, to: Lapse(from.time, a.limit)}
+	}
+	if !exists || !found {
+		return
+	}
+	if step, known := a.nextStep(from, to); known {
+		a.gap = gap{a.spreadFrom(from, to), to.time, step}
 	}
 }
 
@@ -191,36 +272,50 @@ func (a *counters) nextReading() (reading, bool) {
 			return s.first, true
 		}
 	}
-	return a.readingOf(a.after), !a.after.Value.IsNull()
+	return a.readingOf(a.around.After), !a.around.After.Value.IsNull()
 }
 
-func (a *counters) Covers(ts int64) bool { return ts < a.gap.to }
+func (a *counters) Covers(ts int64) bool { return ts < max(a.plateau.to, a.gap.to) }
 
 func (a *counters) Hold(group int32, from, to int64) {
 	s := &a.groups[group]
+	s.addShare(a.plateau, from, to)
 	s.addShare(a.gap, from, to)
 	if s.valid {
+		a.addFirstJump(s)
 		a.openGap(s.last, true)
+		s.addShare(a.plateau, from, to)
 		s.addShare(a.gap, from, to)
 	}
 }
 
-// addShare adds the part of g that lies in [from, to).
-func (s *readings) addShare(g gap, from, to int64) {
-	from, to = max(from, g.from), min(to, g.to)
-	switch {
-	case from >= to:
-		return
-	case from == g.from && to == g.to: // dividing could change the last digit
-		s.sum += g.step
-	default:
-		s.sum += g.step * float64(uint64(to-from)) / float64(uint64(g.to-g.from))
+// addShare adds the part of a gap that lies in [from, to).
+func (g *gain) addShare(of gap, from, to int64) {
+	from, to = max(from, of.from), min(to, of.to)
+	if from < to {
+		g.add(of.share(uint64(to-from)), true)
 	}
-	s.known = true
+}
+
+// share returns the part of the step that falls into a duration.
+func (g gap) share(duration uint64) float64 {
+	whole := uint64(g.to - g.from)
+	if duration == whole { // dividing could change the last digit
+		return g.step
+	}
+	return g.step * float64(duration) / float64(whole)
 }
 
 func (a *counters) AppendResult(dst *col.Values, group int32) error {
 	s := &a.groups[group]
 	appendIf(dst, s.known, finite(s.sum))
+	return nil
+}
+
+// lastJumps computes CounterState.
+type lastJumps struct{ counters }
+
+func (a *lastJumps) AppendResult(dst *col.Values, group int32) error {
+	dst.AppendValue(a.encodeJumps(&a.groups[group]))
 	return nil
 }

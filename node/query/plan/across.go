@@ -18,32 +18,35 @@ func combinesTables(e sql.Expr) bool {
 }
 
 // acrossTables is like overRows, for aggregates of which at least one combines tables.
-func (p *planner) acrossTables(q *query, keys, values *exprList, names []sql.Expr) (*exec.Node, *exec.Aggregation, error) {
+func (p *planner) acrossTables(q *query, keys, values *exprList, names []sql.Expr) (stage, *exec.Aggregation, error) {
+	if hasHeldState(q.Window) {
+		return stage{}, nil, sql.UnsupportedUse("an aggregate across tables with STATE_WINDOW",
+			"each table has its own windows. Write PARTITION BY tbname, or for the total of each state PARTITION BY "+sql.Brief(q.windowInputs[0]))
+	}
 	inner, tags, err := p.innerCalls(q, values.exprs)
 	if err != nil {
-		return nil, nil, err
+		return stage{}, nil, err
 	}
 	names = q.addImpliedKeys(keys, names)
 	selectsTable := len(values.exprs) == 1 && isCallOf(values.exprs[0], "min", "max")
 	for _, e := range names {
 		if !selectsTable || !q.src.perTable(e) {
-			return nil, nil, notGrouped(e)
+			return stage{}, nil, notGrouped(e)
 		}
 	}
 
 	// With the table's name as the first key, a leader returns its tables in their stored order.
 	tableKeys := listOf(p.env.Memory, q.src.tableIdentity(), keys.exprs, tags, names)
-	in, perTable, err := p.overRows(q, tableKeys, inner, nil, nil)
+	tables, perTable, err := p.overRows(q, tableKeys, inner, nil, nil)
 	if err != nil {
-		return nil, nil, err
+		return stage{}, nil, err
 	}
-	tables := p.aggregated(in, perTable, tableKeys, inner)
 
 	var bound []*expr.Aggregate
 	for _, e := range values.exprs {
 		a, err := p.env.BindAggregate(e.(*sql.Call), tables.scope)
 		if err != nil {
-			return nil, nil, err
+			return stage{}, nil, err
 		}
 		bound = append(bound, a)
 	}
@@ -57,11 +60,13 @@ func (p *planner) acrossTables(q *query, keys, values *exprList, names []sql.Exp
 	a.Grid = perTable.Grid
 	if q.emptyGroups(values.exprs) == wholeSource {
 		if a.Required, err = q.readKeys(wholeSource, keys.exprs); err != nil {
-			return nil, nil, err
+			return stage{}, nil, err
 		}
 	}
-	tables, err = p.project(tables, inputs)
-	return tables.Node, a, err
+	if tables, err = p.project(tables, inputs); err != nil {
+		return stage{}, nil, err
+	}
+	return p.aggregated(tables.Node, a, keys, values), a, nil
 }
 
 // innerCalls checks that all aggregates combine tables. It returns the held functions within them, and the tags beside those.
@@ -93,7 +98,7 @@ func (p *planner) innerCalls(q *query, aggregates []sql.Expr) (inner *exprList, 
 
 // tableIdentity returns the keys that make each stored table a partition.
 func (s *source) tableIdentity() (keys []sql.Expr) {
-	if s.table == nil { // checkHolding refuses such a source
+	if s.table == nil { // overTime refuses such a source
 		return nil
 	}
 	for i := range s.fields {

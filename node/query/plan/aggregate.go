@@ -27,23 +27,19 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	}
 
 	values, names := dissect(p.env, q.results(), expr.KindAggregate, known)
-	var in *exec.Node
+	var out stage
 	var a *exec.Aggregation
 	var err error
 	if slices.ContainsFunc(values.exprs, combinesTables) {
-		in, a, err = p.acrossTables(q, keys, values, names.exprs)
+		out, a, err = p.acrossTables(q, keys, values, names.exprs)
 	} else {
-		in, a, err = p.overRows(q, keys, values, names.exprs, state)
+		out, a, err = p.overRows(q, keys, values, names.exprs, state)
 	}
 	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.NotGrouped && len(q.groupBy) > 0 {
 		e.Code = errcode.NotInGroupBy
 	}
 	if err != nil {
 		return stage{}, err
-	}
-	out := p.aggregated(in, a, keys, values)
-	if h := a.Holding; h != nil && !slices.Equal(h.Order, exec.Indexes(0, len(h.Order))) { // such as PARTITION BY hall, tbname
-		out.Node = sortBy(out.Node, out.holds.exprs, ascending(exec.Indexes(0, len(keys.exprs)+1)...), 0)
 	}
 
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
@@ -60,9 +56,9 @@ func (p *planner) aggregated(in *exec.Node, a *exec.Aggregation, keys, values *e
 	return stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(p.env.Memory, keys.exprs, windowColumns, values.exprs)}
 }
 
-// overRows plans an aggregation of the rows of q, and returns it with its input. values are the aggregates. names and
+// overRows plans an aggregation of the rows of q, and returns it with its stage. values are the aggregates. names and
 // state, which may be nil, are selected beside them. overRows adds each of those to keys or to values.
-func (p *planner) overRows(q *query, keys, values *exprList, names []sql.Expr, state sql.Expr) (*exec.Node, *exec.Aggregation, error) {
+func (p *planner) overRows(q *query, keys, values *exprList, names []sql.Expr, state sql.Expr) (stage, *exec.Aggregation, error) {
 	empty := q.emptyGroups(values.exprs)
 	omitNull := q.omitsNullRow(values.exprs)
 	if len(values.exprs) == 0 {
@@ -70,28 +66,32 @@ func (p *planner) overRows(q *query, keys, values *exprList, names []sql.Expr, s
 	}
 	values.addAll(q.addImpliedKeys(keys, names))
 
+	if q.followsTime(keys.exprs, values.exprs) {
+		out, a, err := p.overTime(q, keys, values, empty)
+		if err == nil {
+			a.OmitNull = omitNull
+		}
+		return out, a, err
+	}
+
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
 	if err == nil && state != nil {
 		values.add(state)
 		bound, err = p.bindState(q, bound, state)
 	}
-	if err != nil {
-		return nil, nil, err
+	if err == nil {
+		err = q.checkElapsed(bound)
 	}
-	if err := q.checkElapsed(bound); err != nil {
-		return nil, nil, err
+	if err != nil {
+		return stage{}, nil, err
 	}
 
-	holding, err := p.holding(q, keys, bound)
+	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty, nil)
 	if err != nil {
-		return nil, nil, err
+		return stage{}, nil, err
 	}
-	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty, holding)
-	if err != nil {
-		return nil, nil, err
-	}
-	a.OmitNull, a.Holding = omitNull, holding
-	return in, a, nil
+	a.OmitNull = omitNull
+	return p.aggregated(in, a, keys, values), a, nil
 }
 
 // addImpliedKeys adds the tags among names to keys if each partition lies within one table. It
@@ -124,8 +124,8 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 				return nil, err
 			}
 
-			if a.Function.Holds {
-				a.HoldColumns(src.heldColumns(a.HeldArg))
+			if a.Function.Holds && !a.IsCounter {
+				a.HoldColumn(src.heldColumns(a)[0]) // overTime carries a call of several columns
 			}
 
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
@@ -192,9 +192,9 @@ func aggregationOver(inputs *exprList, keys []sql.Expr, time sql.Expr, bound []*
 }
 
 // aggregateInput returns the input of the coordinator's aggregation: partial states if the leaders
-// can compute them, and otherwise rows. It sets the order of holding, unless that is nil.
+// can compute them, and otherwise rows. It sets the order and the inputs of holding, unless that is nil.
 func (p *planner) aggregateInput(
-	q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups, holding *exec.Holding,
+	q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups, holding *holdPlanner,
 ) (in *exec.Node, a *exec.Aggregation, err error) {
 	grid, err := p.grid(q, bound)
 	if err != nil {
@@ -206,8 +206,9 @@ func (p *planner) aggregateInput(
 		q.separateWindows = grid
 	}
 
-	inSequence := q.Window != nil && grid == nil
-	partial := q.src.table != nil && !inSequence && mergeable(bound)
+	isDivided := holding != nil && holding.Division != nil
+	inSequence := q.Window != nil && grid == nil && !isDivided
+	partial := q.src.table != nil && !inSequence && !isDivided && mergeable(bound)
 	groups := route.GroupsOfRows
 	var required *exec.Node
 	if partial && empty == eachTable { // the leaders add these groups, which saves a scan of the tags
@@ -234,14 +235,15 @@ func (p *planner) aggregateInput(
 	}
 
 	r := request{columns: listOf(p.env.Memory), where: q.where}
-	if inSequence || slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.NeedsOrder }) {
+	if inSequence || isDivided || slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.NeedsOrder }) {
 		r = q.inTimeOrder(keys)
 	} else if grid != nil {
 		r.where = q.whereWithTime()
 	}
 	a = aggregationOver(r.columns, keys, cmp.Or(q.src.time, integer(0)), bound)
 	if holding != nil {
-		holding.Order = exec.Indexes(0, len(keys))
+		holding.Order = exec.Indexes(0, slices.Max(append(q.src.identityAmong(keys), -1))+1)
+		holding.addInputs(r.columns)
 	}
 	a.Required = required
 	a.Grid = grid
@@ -308,14 +310,14 @@ func (q *query) windowsNeeded() (n int, descending bool) {
 func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 	w := q.Window
 	s := &exec.Sequence{Kind: w.Kind, Count: w.Count, Step: w.Step}
-	var fixed bool
-	s.MinDuration, fixed = w.TrueFor.Ticks(p.env.Precision)
-	if !fixed && !w.TrueFor.IsZero() {
-		return nil, invalid("TRUE_FOR takes no months or years")
+	var err error
+	if s.MinDuration, err = p.minDuration(w); err != nil {
+		return nil, err
 	}
 
 	switch w.Kind {
 	case sql.WindowSession:
+		var fixed bool
 		s.Gap, fixed = w.Gap.Ticks(p.env.Precision)
 		if !fixed {
 			return nil, errorf(errcode.SessionGap, "The gap of SESSION cannot be in months or years")
@@ -338,6 +340,15 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 		}
 	}
 	return s, nil
+}
+
+// minDuration returns the duration of TRUE_FOR, or zero.
+func (p *planner) minDuration(w *sql.Window) (int64, error) {
+	ticks, fixed := w.TrueFor.Ticks(p.env.Precision)
+	if !fixed && !w.TrueFor.IsZero() {
+		return 0, invalid("TRUE_FOR takes no months or years")
+	}
+	return ticks, nil
 }
 
 // fill adds the empty windows. As in TDengine, it fills whole items of the select list, and not the

@@ -9,8 +9,8 @@
 //     sends that request to its leaders (fragment.go). Other sources filter, project and sort.
 //     A subquery first takes over the conditions that it can, and drops unused columns (pushdown.go).
 //  4. Aggregates, series functions or INTERP are computed from those columns (aggregate.go,
-//     series.go), and the select list from their results. Held functions also read the values around
-//     the time range (hold.go), and an aggregate may combine their results across tables (across.go).
+//     series.go, interp.go), and the select list from their results. Held functions and held keys follow each table
+//     through time (hold.go), and an aggregate may combine their results across tables (across.go).
 //  5. DISTINCT, ORDER BY and the limits are applied (select.go).
 //
 // The request to a leader is itself a simple SELECT, called a fragment, and travels as text. For

@@ -158,6 +158,8 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 
 // Leaf compiles a fragment for a table with the given schema.
 func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema) (*exec.Leaf, error) {
+	env = new(*env)
+	env.InFragment = true
 	b := newLeafBuilder(env, tableSource(env.Memory, &Table{Schema: schema}, f, nil, ""))
 	conditions := conjuncts(nil, f.Where)
 	err := b.compileWhere(conditions)

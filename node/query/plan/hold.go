@@ -1,208 +1,351 @@
 package plan
 
 import (
-	"math"
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
-// This file plans the held functions and INCREASE. Beside the rows of the query, they need the nearest values
-// outside its time range. Further fragments, the edges, find these with LAST and FIRST.
+// This file plans an aggregation that follows the values of each table through time. It has a held function, INCREASE,
+// or HELD in a key or in the state. A clause with HELD divides time; one without it divides rows, as in TDengine.
+//
+// curve.go and counter.go take the expressions apart, and edges.go plans the fragments beside that of the rows.
 
 // isHeld reports whether e is a call of a function with expr.Function.Holds.
 func isHeld(e sql.Expr) bool {
 	return kindOf(e) == expr.KindAggregate && expr.Lookup(e.(*sql.Call).Name).Holds
 }
 
-// edge collects the calls of one exec.Edge.
-type edge struct {
-	isAfter bool
-	within  block.Range
-	where   []sql.Expr // beside those of the query
-	calls   []sql.Expr
-	slots   []int
+// followsTime reports whether the aggregation of q with these keys and aggregates is planned by overTime.
+func (q *query) followsTime(keys, values []sql.Expr) bool {
+	return slices.ContainsFunc(values, isHeld) || contains(isHeldColumn, keys...) || hasHeldState(q.Window)
 }
 
-// add makes the edge find the nearest value of x, and store it in the next slot of h.
-func (e *edge) add(h *exec.Holding, x sql.Expr) {
-	name := "last"
-	if e.isAfter {
-		name = "first"
-	}
-	e.calls, e.slots = append(e.calls, &sql.Call{Name: name, Args: []sql.Expr{x}}), append(e.slots, h.Slots)
-	h.Slots++
+// holdPlanner is the state of overTime.
+type holdPlanner struct {
+	*planner
+	*exec.Holding
+	q         *query
+	name      string     // of the first held function, or HELD, for errors
+	where     []sql.Expr // the conditions of q, without its time range
+	hasNoTime bool       // that range is empty, and not only after now
+
+	tableKeys *exprList // the keys that are constant in a table, and the tags that the curves read
+	heldKeys  []sql.Expr
+	clocks    *exprList // see exec.Division.Clocks
+	carried   []*curve  // the curves that the coordinator computes from the rows
+	columns   *exprList // all that are held or counted
+
+	edges                                        []*edge
+	values, readingsBefore, readingsAfter, jumps *edge
 }
 
-// holding plans what the held functions among bound need beyond the rows of q. It adds the tags that they read
-// to keys. It returns nil if there is no such function.
-func (p *planner) holding(q *query, keys *exprList, bound []*expr.Aggregate) (*exec.Holding, error) {
-	first := slices.IndexFunc(bound, func(a *expr.Aggregate) bool { return a.Function.Holds })
-	if first < 0 {
-		return nil, nil
+// overTime is like overRows, for an aggregation that follows time. empty is that of the query's own aggregates.
+func (p *planner) overTime(q *query, keys, values *exprList, empty emptyGroups) (stage, *exec.Aggregation, error) {
+	m := p.env.Memory
+	h := &holdPlanner{planner: p, Holding: &exec.Holding{}, q: q, name: "HELD", tableKeys: listOf(m), clocks: listOf(m), columns: listOf(m)}
+	if i := slices.IndexFunc(values.exprs, isHeld); i >= 0 {
+		h.name = strings.ToUpper(values.exprs[i].(*sql.Call).Name)
 	}
-	span, where, err := p.checkHolding(q, keys.exprs, bound[first])
+	if err := h.splitKeys(keys.exprs); err != nil {
+		return stage{}, nil, err
+	}
+	if err := h.splitWhere(); err != nil {
+		return stage{}, nil, err
+	}
+
+	h.beginEdges()
+	inFragment, bound, err := h.addCalls(values.exprs)
+	if err == nil {
+		err = h.addDivision(bound)
+	}
+	if err == nil && !h.hasNoTime {
+		err = h.planEdges()
+	}
 	if err != nil {
-		return nil, err
-	}
-	for _, a := range bound {
-		if a.Input == expr.HeldResult {
-			continue
-		}
-		if err := q.src.checkKeepsHeldValues(a, and(where)); err != nil {
-			return nil, err
-		}
-		q.addImpliedKeys(keys, q.src.fieldExprs(a.HeldArg))
+		return stage{}, nil, err
 	}
 
-	h := &exec.Holding{Span: block.Range{From: span.From, To: min(span.To, p.env.Precision.Of(p.env.Time.Now))}}
+	in, a, err := p.aggregateInput(q, h.tableKeys.exprs, inFragment, bound, empty, h)
+	if err != nil {
+		return stage{}, nil, err
+	}
+	a.Holding = h.Holding
+	return h.output(describe(exec.Aggregate(in, a), values.exprs...), keys.exprs, values.exprs), a, nil
+}
+
+// output returns the stage of the aggregation n, sorted by the keys of the query and then by window.
+func (h *holdPlanner) output(n *exec.Node, keys, values []sql.Expr) stage {
+	out := stage{n, listOf(h.env.Memory, h.tableKeys.exprs, h.heldKeys, windowColumns, values)}
+	if hasHeldState(h.q.Window) {
+		out.holds.addAll([]sql.Expr{partialColumn, h.q.windowInputs[0]})
+	}
+
+	// The tables arrive in the order of some keys. These may not be the first, as in PARTITION BY hall, tbname.
+	order := out.holds.addAll(append(slices.Clip(keys), windowColumns[0]))
+	if !slices.Equal(h.Order, order[:len(h.Order)]) {
+		out.Node = sortBy(n, out.holds.exprs, ascending(order...), 0)
+	}
+	return out
+}
+
+// splitKeys sets h.tableKeys and h.heldKeys. It refuses a query in which a function cannot follow the values of a table.
+func (h *holdPlanner) splitKeys(keys []sql.Expr) error {
+	src, w := h.q.src, h.q.Window
+	if src.table == nil {
+		return sql.UnsupportedUse(h.name+" of a subquery, a view or a join", "apply it to the table, inside the subquery or view")
+	}
+	for _, key := range keys {
+		switch {
+		case contains(isHeldColumn, key), src.isClock(key) && !src.isTime(key):
+			h.heldKeys = append(h.heldKeys, key)
+		case src.perTable(key):
+			h.tableKeys.add(key)
+		default:
+			return invalid("%s follows the values of one table: PARTITION BY and GROUP BY may name only tbname, tags, "+
+				"a function of the timestamp, and held columns, as in %s", h.name, src.heldExample(key))
+		}
+	}
+
+	switch {
+	case !src.identifiesTable(keys) && hasHeldState(w):
+		return invalid("each table has its own windows of a held state: write PARTITION BY tbname (dbname, tbname for several databases)")
+	case !src.identifiesTable(keys):
+		example := h.name
+		if example == "HELD" {
+			example = "HELD_TOTAL"
+		}
+		return invalid("%s follows the values of one table: write PARTITION BY tbname (dbname, tbname for several "+
+			"databases), or combine the tables with SUM, AVG, MIN, MAX or COUNT, as in SUM(%s(...))", h.name, example)
+	case w == nil, w.Kind == sql.WindowInterval, hasHeldState(w):
+		return nil
+	}
+
+	var state sql.Expr
+	if len(h.q.windowInputs) > 0 {
+		state = h.q.windowInputs[0]
+	}
+	return sql.UnsupportedUse(h.name+" with this window",
+		"it lasts only from its first row to its last. Use INTERVAL, or STATE_WINDOW("+src.heldExample(state)+")")
+}
+
+// heldExample returns the text of e with HELD around each column, for an error. e may be nil.
+func (s *source) heldExample(e sql.Expr) string {
+	if !contains(s.isColumn, e) {
+		return "HELD(state, 1d)"
+	}
+	return sql.Brief(sql.Rewrite(e, func(e sql.Expr) sql.Expr {
+		if !s.isColumn(e) {
+			return nil
+		}
+		return &sql.Call{Name: "HELD", Args: []sql.Expr{e, sql.Duration{N: 1, Unit: 'd'}}}
+	}))
+}
+
+// splitWhere sets h.Span, h.where and h.Windows. It refuses a condition that removes time in other ways than by one range.
+func (h *holdPlanner) splitWhere() error {
+	q := h.q
+	span, where, err := splitTimeRange(h.env, q.src, q.where) // q.span lacks the conditions that an outer query has pushed down
+	if err != nil {
+		return err
+	}
+	h.Span, h.where, h.hasNoTime = span, where, span.From >= span.To
+	h.Span.To = min(span.To, h.env.Precision.Of(h.env.Time.Now))
 	if needed, descending := q.windowsNeeded(); !descending {
 		h.Windows = needed
 	}
-	edges, err := p.addHeldCalls(h, q.src, keys.exprs, bound)
-	if err != nil || span.From >= span.To {
-		return h, err
-	}
 
-	for _, e := range edges {
-		if len(e.calls) == 0 || e.within.From >= e.within.To {
-			continue
-		}
-		f := fragmentOf(q.src.table, e.calls, appendWithin(slices.Concat(where, e.where), q.src.time, e.within))
-		f.PartitionBy = keys.exprs
-		n, err := p.gather(q.src, f, route.GroupsOfRows)
-		if err != nil {
-			return nil, err
-		}
-		h.Edges = append(h.Edges, exec.Edge{Node: n, Slots: e.slots, IsAfter: e.isAfter})
+	if contains(q.src.isTime, where...) {
+		return sql.UnsupportedUse(h.name+" with a condition on time that is not one range",
+			"put the condition into its argument, as in IF(WEEKDAY(ts) >= 5, kw, NULL)")
 	}
-	return h, nil
+	if tested := sql.TestedValue(and(where), func(r *sql.Ref) bool { return !q.src.perTable(r) }); tested != nil {
+		remedy := "Put the condition into its argument, as in IF(quality = 'good', kw, NULL)"
+		if h.name == "INCREASE" || h.name == "HELD" {
+			remedy = "Divide the time with PARTITION BY HELD(" + tested.Name + ", 1d), and choose among the groups with HAVING. " +
+				"To skip bad readings, write WHERE IF(quality = 'good', kwh, NULL) IS NOT NULL"
+		}
+		return sql.UnsupportedUse(h.name+" with a condition on the column "+tested.Name+" in WHERE",
+			"the function would bridge the excluded rows. "+remedy)
+	}
+	return nil
 }
 
-// addHeldCalls adds the held functions among bound to h, and returns the edges that fill their slots.
-func (p *planner) addHeldCalls(h *exec.Holding, src *source, keys []sql.Expr, bound []*expr.Aggregate) ([]*edge, error) {
-	values := &edge{within: block.Range{From: h.Span.From, To: h.Span.From}}
-	edges := []*edge{values}
-	addReadings := func(where ...sql.Expr) []*edge {
-		before := &edge{within: block.Range{From: math.MinInt64, To: h.Span.From}, where: where}
-		after := &edge{within: block.Range{From: h.Span.To, To: math.MaxInt64}, where: where, isAfter: true}
-		edges = append(edges, before, after)
-		return []*edge{before, after}
+// addCalls binds the aggregates, and adds those that hold to h.Calls. It also returns the calls that compute their
+// partial states in a fragment.
+func (h *holdPlanner) addCalls(values []sql.Expr) (inFragment []sql.Expr, bound []*expr.Aggregate, err error) {
+	// Without HELD and gates, the calls are ordinary ones.
+	plain, gates := slices.Clone(values), map[int]sql.Expr{}
+	for i, e := range values {
+		if !isHeld(e) {
+			continue
+		}
+		c := new(*e.(*sql.Call))
+		c.Args, plain[i] = slices.Clone(c.Args), c
+		if len(c.Args) == 0 {
+			continue
+		}
+		c.Args[0] = withoutHeld(c.Args[0])
+		if c.Name == "increase" {
+			if c.Args[0], gates[i], err = h.q.readingOf(c.Args[0]); err != nil {
+				return nil, nil, err
+			}
+		}
 	}
-	plainReadings := addReadings()
+	if bound, err = bindAggregates(h.env, h.q.src, plain); err != nil {
+		return nil, nil, err
+	}
 
 	for i, a := range bound {
-		if !a.Function.Holds {
+		if !isHeld(values[i]) {
 			continue
 		}
-		call := exec.HeldCall{Index: i, Slot: h.Slots}
-		switch {
-		case a.HoldLimit == 0:
-			readings := plainReadings
-			if condition := p.hasReading(src, a.HeldArg); condition != nil {
-				readings = addReadings(condition)
-			}
-			for _, e := range readings {
-				e.add(h, a.HeldArg)
-			}
-		case a.Input == expr.HeldResult:
-			values.add(h, a.HeldArg)
-		default:
-			columns := src.heldColumns(a.HeldArg)
-			for _, column := range columns {
-				values.add(h, column)
-			}
-			if err := p.compileHeld(&call, a.HeldArg, src, keys, columns); err != nil {
-				return nil, err
-			}
+		call, x := exec.HeldCall{Index: i}, values[i].(*sql.Call).Args[0]
+		if a.IsCounter {
+			err = h.addCounter(&call, a, plain[i].(*sql.Call), x, gates[i])
+		} else {
+			err = h.addCurve(&call, a, plain[i].(*sql.Call), x)
+		}
+		if err != nil {
+			return nil, nil, err
 		}
 		h.Calls = append(h.Calls, call)
-
-		// A value that is older than the longest limit is no longer held when the range begins. The max prevents an
-		// overflow.
-		values.within.From = min(values.within.From, max(h.Span.From, math.MinInt64+a.HoldLimit)-a.HoldLimit)
 	}
-	return edges, nil
+	return plain, bound, h.q.checkElapsed(bound)
 }
 
-// hasReading returns a condition that is true for each row in which a computed x has a value, or nil if it knows none.
-// With it, an edge skips the blocks without the columns of x, as it does for a plain column. Otherwise it would
-// decode the whole history of each table that lacks them.
-func (p *planner) hasReading(src *source, x sql.Expr) (condition sql.Expr) {
-	if src.fieldOf(x) != nil {
-		return nil
+// addCurve completes call and a for a held function of x. It turns c, which has no HELD, into the call for a fragment.
+func (h *holdPlanner) addCurve(call *exec.HeldCall, a *expr.Aggregate, c *sql.Call, x sql.Expr) error {
+	src := h.q.src
+	limits, err := h.ownLimits(src, x)
+	if err == nil && !h.q.Stored && !a.HoldsResult {
+		err = src.checkNullTests(x)
 	}
-	columns := src.heldColumns(x)
-	ofNulls := sql.Rewrite(x, func(e sql.Expr) sql.Expr {
-		if src.fieldOf(e) != nil && !src.perTable(e) && !src.isTime(e) {
-			return &sql.Literal{}
-		}
-		return nil
-	})
-	if v, isConstant := constant(p.env, ofNulls); !isConstant || !v.IsNull() {
+	columns := src.heldColumns(a)
+	if err := cmp.Or(err, h.checkKeepsValues(columns)); err != nil {
+		return err
+	}
+	h.columns.addAll(columns)
+
+	limitOf := func(f *field) sql.Duration { return cmp.Or(limits[f], c.Args[1].(sql.Duration)) }
+	curve, err := h.newCurve(a.HeldArg, columns, func(f *field) int64 { return h.ticks(limitOf(f)) })
+	if err != nil {
+		return err
+	}
+	call.Curve = curve.Curve
+	if len(columns) > 1 || len(curve.Clocks) > 0 {
+		a.Carry()
+		h.carried = append(h.carried, curve)
 		return nil
 	}
 
-	condition = &sql.IsNull{X: columns[0], Not: true}
-	for _, column := range columns[1:] {
-		condition = &sql.Binary{Op: sql.OpOr, X: condition, Y: &sql.IsNull{X: column, Not: true}}
+	// In a fragment, HELD_AVG and PREV_HELD have the rule of streams. HELD_TOTAL has the partial state that they need here.
+	a.HoldLimit, c.Args[1] = curve.Columns[0].Limit, limitOf(src.fieldOf(columns[0]))
+	if isCallOf(c, sql.HeldAvg, sql.PreviousHeld) && !a.HoldsResult {
+		c.Name = sql.HeldTotal
 	}
-	return condition
+	return nil
 }
 
-// checkHolding refuses a query in which a cannot follow the values of a table. It returns the time range of the query,
-// and its other conditions.
-func (p *planner) checkHolding(q *query, keys []sql.Expr, a *expr.Aggregate) (span block.Range, where []sql.Expr, err error) {
-	name := strings.ToUpper(a.Function.Name)
+// addCounter is addCurve for INCREASE. gate may be nil.
+func (h *holdPlanner) addCounter(call *exec.HeldCall, a *expr.Aggregate, c *sql.Call, x, gate sql.Expr) error {
+	src := h.q.src
+	limits, err := h.ownLimits(src, x)
+	if err != nil {
+		return err
+	}
+	columns := src.columnsIn(a.HeldArg)
+	h.columns.addAll(columns)
 	switch {
-	case q.src.table == nil:
-		return span, nil, sql.UnsupportedUse(name+" of a subquery, a view or a join", "apply it to the table, inside the subquery or view")
-	case !q.src.perTable(keys...):
-		return span, nil, invalid("%s follows the values of one table: PARTITION BY and GROUP BY may name only tbname and tags", name)
-	case !q.src.identifiesTable(keys):
-		return span, nil, invalid("%[1]s follows the values of one table: write PARTITION BY tbname (dbname, tbname for several "+
-			"databases), or combine the tables with SUM, AVG, MIN, MAX or COUNT, as in SUM(%[1]s(...))", name)
-	case q.Window != nil && q.Window.Kind != sql.WindowInterval:
-		return span, nil, sql.UnsupportedUse(name+" with this window", "use INTERVAL")
+	case len(limits) > 0 && len(columns) > 1:
+		return sql.UnsupportedUse("INCREASE of several columns with HELD", "add the INCREASE of each column")
+	case len(limits) > 0:
+		a.HoldLimit = h.ticks(limits[src.fieldOf(columns[0])])
+	case hasHeldState(h.q.Window) || contains(isHeldColumn, h.heldKeys...):
+		return sql.UnsupportedUse("INCREASE without HELD beside a held state or key",
+			"a step would be spread over the pause before it. Say how long a reading stays true, as in INCREASE("+
+				src.heldExample(a.HeldArg)+"). For a meter that is polled, 1s spreads each step")
 	}
 
-	// q.span lacks the conditions that an outer query has pushed down.
-	if span, where, err = splitTimeRange(p.env, q.src, q.where); err != nil {
-		return span, nil, err
+	h.setCounterSlots(call, a, c.Args)
+	c.Name = expr.CounterState
+	if gate != nil {
+		call.Gate, err = h.boundCurve(gate)
 	}
-	if contains(q.src.isTime, where...) {
-		return span, nil, sql.UnsupportedUse(name+" with a condition on time that is not one range",
-			"select it with INTERVAL, and choose the windows in an outer query")
-	}
-
-	isValue := func(r *sql.Ref) bool { return !q.src.perTable(r) }
-	switch tested := sql.TestedValue(and(where), isValue); {
-	case tested == nil:
-	case a.Input == expr.HeldResult && a.HoldLimit > 0:
-		err = sql.CheckHeldCondition(and(where), isValue)
-	default:
-		err = sql.UnsupportedUse(name+" with a condition on the column "+tested.Name+" in WHERE",
-			"the function would bridge the excluded rows. Put the condition into its argument, as in IF(quality = 'good', kw, NULL)")
-	}
-	return span, where, err
+	return err
 }
 
-// checkKeepsHeldValues refuses a condition of WHERE that removes values of a function that holds several columns.
-// A quality flag may arrive in a row of its own, which reading IS NOT NULL would remove.
-func (s *source) checkKeepsHeldValues(a *expr.Aggregate, condition sql.Expr) error {
-	if condition == nil {
+// addDivision sets h.Division, if a held value or the clock divides the time.
+func (h *holdPlanner) addDivision(bound []*expr.Aggregate) (err error) {
+	d, q := &exec.Division{Minute: int64(time.Minute / h.env.Precision.Unit())}, h.q
+	boundColumns := len(h.carried)
+	for _, key := range h.heldKeys {
+		c, err := h.boundCurve(key)
+		if err != nil {
+			return err
+		}
+		d.Keys = append(d.Keys, c)
+	}
+	if hasHeldState(q.Window) {
+		if d.MinDuration, err = h.minDuration(q.Window); err != nil {
+			return err
+		}
+		if d.State, err = h.boundCurve(q.windowInputs[0]); err != nil {
+			return err
+		}
+	}
+	if len(d.Keys) == 0 && d.State == nil && len(h.clocks.exprs) == 0 {
 		return nil
 	}
-	columns := s.heldColumns(a.HeldArg)
+
+	// WHERE must not remove the rows of a key for the sake of a call, or the other way round.
+	for _, c := range h.carried[boundColumns:] {
+		h.columns.addAll(c.columns)
+		if len(c.columns) > 0 {
+			err = h.checkKeepsValues(h.columns.exprs)
+		}
+	}
+	for _, a := range bound {
+		a.IsDivided = a.Function.Holds
+		if name := strings.ToUpper(a.Function.Name); a.Function.MultiRow {
+			err = sql.UnsupportedUse(name+" beside a held state or key", "it returns several rows; use MIN, MAX, FIRST or LAST")
+		} else if a.Function.Interpolates && !a.Function.Holds && len(d.Keys) > 0 {
+			err = sql.UnsupportedUse(name+" beside a held key", "it would bridge the time of other keys; use HELD_AVG or HELD_TOTAL")
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	h.Division = d
+	d.Clocks, err = compileAll(h.env, h.clocks.exprs, q.src.scope)
+	return err
+}
+
+// addInputs adds the columns of the carried curves to the request for the rows.
+func (h *holdPlanner) addInputs(inputs *exprList) {
+	for _, c := range h.carried {
+		for i, column := range c.columns {
+			c.Columns[i].Input = inputs.add(column)
+		}
+	}
+}
+
+// checkKeepsValues refuses a condition of WHERE that removes values of columns that are held together.
+// A quality flag may arrive in a row of its own, which reading IS NOT NULL would remove.
+func (h *holdPlanner) checkKeepsValues(columns []sql.Expr) error {
+	if len(h.where) == 0 || len(columns) < 2 {
+		return nil
+	}
+	condition := and(h.where)
 	for _, column := range columns {
-		if len(columns) > 1 && !s.keepsValues(condition, column) {
-			return sql.UnsupportedUse(strings.ToUpper(a.Function.Name)+" of several columns with IS NOT NULL in WHERE",
+		if !h.q.src.keepsValues(condition, column) {
+			return sql.UnsupportedUse(h.name+" of several columns with IS NOT NULL in WHERE",
 				"it would miss the rows that have only "+sql.Brief(column)+". Remove the condition, because a NULL replaces no held value")
 		}
 	}
@@ -222,38 +365,4 @@ func (s *source) keepsValues(condition, column sql.Expr) bool {
 		}
 	}
 	return s.perTable(condition)
-}
-
-// compileHeld sets call.X to x, as a function of the keys, the row time and the held columns.
-func (p *planner) compileHeld(call *exec.HeldCall, x sql.Expr, src *source, keys, columns []sql.Expr) (err error) {
-	for _, column := range columns {
-		call.Columns = append(call.Columns, src.fieldOf(column).Column)
-	}
-	inputs := slices.Concat(keys, []sql.Expr{src.time}, columns)
-	call.X, err = p.env.Compile(x, func(e sql.Expr) (int, col.Column, error) {
-		f := src.fieldOf(e)
-		if f == nil {
-			return -1, col.Column{}, nil
-		}
-		return slices.IndexFunc(inputs, func(input sql.Expr) bool { return src.fieldOf(input) == f }), f.Column, nil
-	})
-	return err
-}
-
-// fieldExprs returns the distinct fields that e reads.
-func (s *source) fieldExprs(e sql.Expr) (fields []sql.Expr) {
-	for _, i := range s.fieldsIn(e) {
-		fields = append(fields, s.fields[i].expr())
-	}
-	return fields
-}
-
-// heldColumns returns the columns whose values a held function of x holds. The row time counts only if x reads no other
-// column. Otherwise a row that has a value in none of them would change x.
-func (s *source) heldColumns(x sql.Expr) []sql.Expr {
-	columns := slices.DeleteFunc(s.fieldExprs(x), func(e sql.Expr) bool { return s.perTable(e) || s.isTime(e) })
-	if len(columns) == 0 {
-		return []sql.Expr{s.time}
-	}
-	return columns
 }

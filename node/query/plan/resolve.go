@@ -94,7 +94,8 @@ func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
 	}
 
 	q.partitionBy, q.groupBy = r.keys(s.PartitionBy), r.keys(s.GroupBy)
-	q.having = conjuncts(nil, r.expr(s.Having, inResult))
+	having := r.expr(s.Having, inResult)
+	q.having = conjuncts(nil, having)
 	q.OrderBy = nil
 	for _, o := range s.OrderBy {
 		if key := r.key(o.Expr, inResult); !slices.Contains(q.orderBy, key) { // a repeated item only costs time
@@ -109,6 +110,7 @@ func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
 			}
 		}
 	}
+	q.restoreHeld(having)
 	return q, cmp.Or(r.err, p.countColumns(len(q.items)))
 }
 
@@ -364,9 +366,12 @@ func (r *resolver) alias(ref *sql.Ref) sql.Expr {
 // produced returns the pseudo column of the query's window or INTERP that ref names, or nil.
 func (r *resolver) produced(ref *sql.Ref) sql.Expr {
 	var columns []sql.Expr
-	if r.q.Window != nil {
+	switch {
+	case hasHeldState(r.q.Window):
+		columns = append(slices.Clip(windowColumns), partialColumn)
+	case r.q.Window != nil:
 		columns = windowColumns
-	} else if r.q.Interp != nil {
+	case r.q.Interp != nil:
 		columns = interpColumns
 	}
 	for _, c := range columns {
@@ -436,6 +441,9 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	case "_wstart", "_wend", "_wduration":
 		return r.fail(errorAt(ref.Pos, errcode.NoWindow,
 			"Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))
+	case "_wpartial":
+		return r.fail(errorAt(ref.Pos, errcode.NoWindow,
+			"Invalid window pseudo column: _wpartial needs STATE_WINDOW(HELD(...)), and is not allowed in WHERE or in an aggregate"))
 	case "_irowts", "_isfilled":
 		return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid pseudo column: %s needs INTERP with RANGE", ref.Name))
 	case "_irowts_origin":

@@ -122,6 +122,9 @@ func (q *query) findKind() (expr.Kind, error) {
 		}
 		kind = k
 	}
+	if kind != expr.KindAggregate && contains(isHeldColumn, q.partitionBy...) {
+		return 0, sql.MisplacedHeld(0)
+	}
 	if q.SLimit != nil && len(q.partitionBy)+len(q.groupBy) == 0 {
 		return 0, errorf(errcode.SLimit, "SLIMIT needs PARTITION BY or GROUP BY")
 	}

@@ -144,7 +144,7 @@ func TestAdviceForConditionOnValue(t *testing.T) {
 			p.write(day, fmt.Sprintf(`m kw=%d,quality="good"`, kw))
 		}
 		day := fmt.Sprintf(" _ts >= %d AND _ts < %d PARTITION BY tbname", p.at(0), p.at(1))
-		wrong := "SELECT HELD_AVG(kw, 30d) FROM plant.m WHERE kw > 5 AND" + day
+		const wrong = "CREATE STREAM x INTO history.x AS SELECT _wstart, HELD_AVG(kw, 30d) FROM plant.m WHERE kw > 5 PARTITION BY tbname INTERVAL(1h)"
 		p.CheckCells("SELECT "+adviceOf(t, p.Client, wrong, `HELD_AVG\(IF.*?/ HELD_AVG\(.*?\)`)+" FROM plant.m WHERE"+day, "30")
 
 		p.write(0.125, `m kw=9999,quality="bad"`)
@@ -178,6 +178,19 @@ func TestPeakIsNotBelowMean(t *testing.T) {
 		p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))
 		older := quoted(t, olderData, "`(MAX.GREATEST.*?)`")
 		p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
+	})
+}
+
+// A new pump draws 60 kW from 08:30 to 09:30, and then reports 0. Its state arrives in rows of its own.
+func TestEnergyFromSummaries(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		for hour, fields := range map[float64]string{8.5: "kw=60,running=true", 8.75: `state="ok",flow=1`, 9: "kw=60", 9.5: "kw=0,running=false"} {
+			p.write(hour/24, "pumps,pump=1 "+fields)
+		}
+		p.Exec(quoted(t, guide, `(?s)CREATE STREAM energy.*?;`))
+		awaitReady(p.Cluster)
+		p.CheckCells("SELECT hours, kwh FROM ("+quoted(t, guide, `(SELECT .* FROM history.pumps_energy.*);`)+")", "1 60")
 	})
 }
 

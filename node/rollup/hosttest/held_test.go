@@ -286,3 +286,28 @@ func TestExtremesIncludeHeldValue(t *testing.T) {
 		expect("replaced", "20 210")
 	})
 }
+
+// A row that has only other columns does not end a held value, although the expression has a result for it.
+func TestHeldExpressionSkipsOtherRows(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		p.write(0, "m kw=40")
+		p.write(0.25, "m door=true")
+		p.write(0.5, "m kw=1")
+		p.createStream("HELD_AVG(IF(kw > 5, kw, 0), 1d) AS mean, HELD_TOTAL(IF(kw > 5, kw, 0), 1d) AS kwh", "")
+		p.expect("mean, kwh", 0, 1, "20 480")
+	})
+}
+
+func TestHeldTotalContinuesExpiredValue(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startHeldPlant(t)
+		p.write(0.5, "m kw=10")
+		p.createStream("HELD_TOTAL(kw, 30d) AS kwh", "")
+		p.expect("kwh", 0, 3, "120 240 240")
+
+		p.expire(1.5)
+		p.write(3.25, "m kw=20")
+		p.expect("kwh", 0, 5, "120 240 240 420 480")
+	})
+}

@@ -37,6 +37,11 @@ var historyJobs = []job{
 	rest("HELD_MIN and HELD_MAX", "SELECT _wstart, HELD_MIN(kw, 1h), HELD_MAX(kw, 1h)"+eachHour),
 	rest("HELD_STARTS and HELD_LONGEST", "SELECT _wstart, HELD_STARTS(running, 1h), HELD_LONGEST(running, 1h)"+eachHour),
 	rest("INCREASE by hour", "SELECT _wstart, INCREASE(m3, 100000)"+eachHour),
+	rest("windows of a held state", "SELECT state, _wstart, HELD_TOTAL(kw, 1h), INCREASE(HELD(m3, 1h), 100000)"+eachMeter+
+		"STATE_WINDOW(HELD(state, 1h))"),
+	rest("HELD_TOTAL by held key and hour", "SELECT state, _wstart, HELD_TOTAL(kw, 1h) FROM meters"+allTimes+
+		"PARTITION BY tbname, HELD(state, 1h) INTERVAL(1h)"),
+	rest("INCREASE by tariff", "SELECT TO_CHAR(_ts, 'hh24') < '07' AS night, SUM(INCREASE(m3, 100000)) FROM meters"+allTimes+"GROUP BY night"),
 	rest("SUM of HELD_TOTAL by shift",
 		"SELECT _wstart, SUM(HELD_TOTAL(kw, 1h)) FROM meters"+allTimes+"PARTITION BY hall INTERVAL(8h, '06:00')"),
 	rest("all days of a view", "SELECT * FROM daily"),
@@ -111,6 +116,7 @@ var fleetJobs = []job{
 	rest("JOIN", "SELECT AVG(a.fuel - b.km) FROM trucks a JOIN trucks b ON a._ts = b._ts AND a.id = b.id"),
 	rest("SUM of HELD_TOTAL", "SELECT _wstart, SUM(HELD_TOTAL(fuel, 1h)) FROM trucks"+allTimes+"PARTITION BY depot INTERVAL(15m)"),
 	rest("SUM of INCREASE", "SELECT _wstart, SUM(INCREASE(km)) FROM trucks"+allTimes+"PARTITION BY depot INTERVAL(15m)"),
+	rest("SUM of HELD_TOTAL by held key", "SELECT fuel > 50, SUM(HELD_TOTAL(km, 1h)) FROM trucks"+allTimes+"GROUP BY HELD(fuel, 1h) > 50"),
 	rest("INTERP", "SELECT id, INTERP(fuel) FROM trucks PARTITION BY tbname RANGE({from} + 15m) FILL(LINEAR)"),
 	rest("DIFF", "SELECT id, DIFF(km) FROM trucks PARTITION BY tbname"),
 	rest("STATE_WINDOW", "SELECT id, _wstart, COUNT(*) FROM trucks PARTITION BY tbname STATE_WINDOW(fuel > 50)"),
