@@ -30,8 +30,9 @@ import (
 //	stale ─────────────────────────────────────────▶ approved ─────────────────────────────▶ member without replicas
 //
 // Invariant: the leader agrees only if every group of the directory has an intact leader elsewhere, which a majority has
-// just confirmed, and whose term history agrees with the directory's. That is the condition of R23 (stopped.go). The old
-// key never votes again, and the successor gets new replica IDs, so what the directory has forgotten cannot matter.
+// just confirmed, and whose term history agrees with the directory's. That is the condition of R23 (stopped.go). After
+// the approval, members refuse the old key, and its logs are too old to be elected. The successor gets new replica IDs, so
+// what the directory has forgotten cannot matter.
 
 // callSucceed is unauthenticated, because members reject a stale directory. The handshake still proves the caller's UUID.
 const callSucceed = "cluster.succeed"
@@ -247,8 +248,27 @@ func (h *Host) serveSuccession(ctx context.Context, _ id.Group, q successionRequ
 		}
 		h.log.Info("stale data directory replaced; its host copies all rows again", "end_point", q.EndPoint)
 	}
-	a.View, err = meta.EncodeView(m.mnode.View())
+
+	v = m.mnode.View()
+	if err := h.outdateLogs(ctx, v, q.Stale); err != nil {
+		return a, err
+	}
+	a.View, err = meta.EncodeView(v)
 	return a, err
+}
+
+// outdateLogs commits an entry in each vgroup of a directory that v has replaced. The directory stays a member
+// until its successor has caught up, so its original could otherwise return, and win the arbitrator's vote in an idle group.
+func (h *Host) outdateLogs(ctx context.Context, v *meta.View, replaced id.UUID) error {
+	for _, g := range v.Groups {
+		if _, isMember := g.MemberByUUID(replaced); !isMember || g.State != meta.Formed || g.ID == id.Mnode {
+			continue
+		}
+		if !h.fenceAmong(ctx, g.ID, slices.DeleteFunc(g.DataMembers(), v.DirectoryLost)) {
+			return fmt.Errorf("vgroup %d has no master that could shut out the old identity", g.ID)
+		}
+	}
+	return nil
 }
 
 // checkSuccession returns why the directory of q must stay, or nil.

@@ -79,3 +79,34 @@ func TestSuccessionConditions(t *testing.T) {
 		})
 	}
 }
+
+// The good host dies at the instant of the approval, and the original of the stale directory returns.
+func TestReplacedOriginalIsNotElected(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		a.Host.open = func(spec Spec) (Shard, error) {
+			s, err := openFakeShard(spec)
+			return fencingShard{s, a, spec.Group}, err
+		}
+		g := createDemo(t, a, 1).Groups[0]
+		time.Sleep(time.Second)
+		own, _ := b.groups.Status(g)
+		q := successionRequest{
+			Stale: b.Self(), Successor: id.UUID{9}, EndPoint: addrB, Waited: time.Minute,
+			Terms: map[id.Group][]byte{g: own.Terms.Encode()},
+		}
+		b.kill()
+		time.Sleep(2 * time.Minute)
+		before, _ := a.groups.Status(g)
+
+		if answer, err := methodSucceed.Call(t.Context(), a.Forward, id.Mnode, q); err != nil || answer.View == nil {
+			t.Fatalf("got %q and %v, want a successor", answer.Obstacle, err)
+		}
+		a.kill()
+		b.start()
+		time.Sleep(time.Minute)
+		if s, _ := b.groups.Status(g); s.Term > before.Term || s.Leader == b.Self() {
+			t.Errorf("the old identity has reached term %d, with the leader %s", s.Term, s.Leader)
+		}
+	})
+}
