@@ -4,12 +4,15 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/backups"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
@@ -125,6 +128,28 @@ func TestOverdueTripWarns(t *testing.T) {
 		// A new watcher finds the trips again.
 		s.create("empty ON plant.tanks WHEN level < 1")
 		s.expectWarnings(warning)
+	})
+}
+
+// The trip was stored before the alarm, and is written again.
+func TestRestoredTripDoesNotWarn(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 2)
+		s.write(slices.Concat(s.overdueTrip("north", time.Hour), s.overdueTrip("south", time.Hour))...)
+		s.Exec("CREATE TABLE plant.plain (ts TIMESTAMP, level DOUBLE)", "INSERT INTO plant.plain VALUES (NOW - 30d, 99) (NOW - 29d, 10)")
+		s.Exec("CREATE ALARM full ON plant.tanks WHEN level > 90", "CREATE ALARM plain ON plant.plain WHEN level > 90")
+
+		dir := t.TempDir()
+		progress, err := os.Create(filepath.Join(dir, "progress"))
+		vtest.Must(t, err)
+		defer progress.Close()
+		tool := backups.New(s.Client, progress)
+		vtest.Must(t, tool.Save(t.Context(), []string{"plant"}, filepath.Join(dir, "backup")))
+
+		for _, selection := range []backups.Selection{{Merge: true}, {Overwrite: true}} {
+			vtest.Must(t, tool.Restore(t.Context(), filepath.Join(dir, "backup"), selection))
+			s.expectWarnings()
+		}
 	})
 }
 
