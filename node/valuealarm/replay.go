@@ -1,8 +1,13 @@
 package valuealarm
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/col"
 )
 
 // This file feeds the history and the rows of some series to their machines.
@@ -97,7 +102,7 @@ func (r *replay) rewind(t *track, u *rule) {
 
 	t.machine = newMachine(&u.timing, settled, r.start-1)
 	t.rule, t.knownHeldSince = u, settled.heldSince
-	t.isOut, t.recorded, t.resumeAt = false, nil, 0
+	t.isOut, t.recorded, t.resumeAt, t.firstRowAt = false, nil, 0, 0
 	r.reader.memory.Charge(trackBytes)
 }
 
@@ -114,6 +119,12 @@ func (r *replay) observe(ctx context.Context, b *batch) error {
 			}
 		}
 		u.results = results{} // of the previous batch
+
+		if b.settled && u.timed >= 0 {
+			if err := r.findFirstRows(ctx, u, b); err != nil {
+				return err
+			}
+		}
 	}
 
 	// Each track gets all rows of its series, also those for which WHEN fails.
@@ -152,6 +163,14 @@ func (r *replay) observeRow(t *track, b *batch, row int) {
 	s, isOut := t.rule.sample(b, row)
 	t.isOut = isOut
 
+	// A series that the alarm has ignored may return with another field first. Its silence counts from that row.
+	if t.rule.outlives(s.at, b.times[row]) && m.phase != raised {
+		t.firstRowAt = cmp.Or(t.firstRowAt, b.times[row])
+	}
+	if t.rule.outlives(s.at, b.times[row]) && t.firstRowAt > instantOf(t.rule.alarm.Created) {
+		s.at, s.isReturn = t.firstRowAt, true
+	}
+
 	// A series that still sends rows has not ended, however old the value that SILENT watches is.
 	isIgnored := m.state == t.rule.initialState() && s.at != 0 && s.at <= m.since
 	if isIgnored && b.times[row] > m.since {
@@ -172,6 +191,30 @@ func (r *replay) observeRow(t *track, b *batch, row int) {
 		r.reader.memory.Charge(int64(len(m.events)-known) * eventBytes)
 		r.pass.postponeTrips(t, known)
 	}
+}
+
+// findFirstRows sets track.firstRowAt for the series of b that need it. b has the last sample of each series before r.start.
+func (r *replay) findFirstRows(ctx context.Context, u *rule, b *batch) error {
+	tracks := map[string]*track{}
+	for row, s := range b.series {
+		t := r.pass.watcher.tracks[s.name][u.alarm.Name]
+		if t != nil && t.machine.phase != raised && u.outlives(s.valueTimes[u.timed], b.times[row]) {
+			tracks[s.name] = t
+		}
+	}
+	if len(tracks) == 0 {
+		return nil
+	}
+
+	table := r.reader.table
+	conditions := where(isIn("tbname", slices.Collect(maps.Keys(tracks))), r.reader.timeCondition(">", u.endedBefore()))
+	statement := fmt.Sprintf("SELECT tbname, FIRST(%s) FROM %s %s PARTITION BY tbname",
+		quoteName(table.schema.Columns[0].Name), table.name, conditions)
+	return r.pass.service.query(ctx, statement, func(row []col.Value) {
+		if t := tracks[row[0].Text]; t != nil && !row[1].IsNull() {
+			t.firstRowAt = instantIn(table.precision, row[1].Int)
+		}
+	})
 }
 
 // lookBack finds the start of FOR for the series of b whose condition already holds, although no pass has seen it

@@ -187,6 +187,11 @@ func (u *rule) endedBefore() instant {
 	return instantOf(u.alarm.Created).add(-endedAfter)
 }
 
+// outlives reports whether the field that SILENT watches has ended before the alarm, while its series has a later row.
+func (u *rule) outlives(valueAt, rowAt instant) bool {
+	return u.timed >= 0 && valueAt != 0 && valueAt <= u.endedBefore() && u.endedBefore() < rowAt
+}
+
 // initialState returns the state of a series without events. It is not watched until it has a row that is recent enough.
 func (u *rule) initialState() state { return state{retired, u.endedBefore()} }
 
@@ -231,6 +236,9 @@ func truthAt(results *col.Values, row int) truth {
 func (u *rule) reading(cause sample) string {
 	if cause.at == 0 {
 		return "the series has no rows any more"
+	}
+	if cause.isReturn {
+		return "no " + u.reader.inputs[u.fields[0]].Name + " since the series returned at " + u.reader.service.formatTime(cause.at)
 	}
 	if u.timing.silent && len(u.fields) > 0 {
 		return "last " + u.reader.inputs[u.fields[0]].Name + " at " + u.reader.service.formatTime(cause.at)

@@ -26,6 +26,8 @@ type track struct {
 	recorded []change
 	isOut    bool    // the tags of the series rule the condition out
 	resumeAt instant // the start of the first trip that is left to a later pass, or zero
+	// firstRowAt is the time of the first row after rule.endedBefore, or zero. Only a series for which rule.outlives needs it.
+	firstRowAt instant
 }
 
 // A report is a change for an alert.

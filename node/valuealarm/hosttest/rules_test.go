@@ -203,6 +203,7 @@ func TestFieldIsSilentBeforeTheAlarm(t *testing.T) {
 		// Rows without the field revive a series that had ended, but not one that was retired.
 		s.Exec("CLEAR ALARM dead WHERE silo = 'broken'")
 		s.write("silos,silo=broken temp=19", "silos,silo=ended temp=19", "silos,silo=without temp=19")
+		s.awaitAlert("silo=ended")
 		s.awaitReplay()
 		s.expectActive("silo=ended", "silo=old")
 		s.restart()
@@ -213,6 +214,39 @@ func TestFieldIsSilentBeforeTheAlarm(t *testing.T) {
 
 		s.write("silos,silo=broken level=54")
 		s.AwaitCells("SELECT state FROM alarm_log.history WHERE series = 'silo=broken' ORDER BY ts", "raised retired raised")
+	})
+}
+
+// Two boilers were off when the alarm was created. Both come back with their level first, and one never sends its pressure.
+func TestSilenceOfIgnoredSeriesCountsFromItsReturn(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 1)
+		s.write(s.ago(time.Hour, "boilers,boiler=good pressure=8,level=55"), s.ago(time.Hour, "boilers,boiler=broken pressure=8,level=55"))
+		s.Exec("CREATE ALARM dead ON plant.boilers WHEN pressure SILENT FOR 3m")
+		s.awaitPass()
+
+		returned := time.Now().Truncate(time.Millisecond)
+		s.write(fmt.Sprint("boilers,boiler=good level=1 ", returned.UnixMilli()), fmt.Sprint("boilers,boiler=broken level=1 ", returned.UnixMilli()))
+		s.awaitPass()
+
+		// The return leaves the window, and then a new watcher has to find it in the rows.
+		for _, interrupt := range []func(){func() {}, s.restart} {
+			s.write("boilers,boiler=good level=2", "boilers,boiler=broken level=2")
+			time.Sleep(40 * time.Second)
+			s.awaitPass()
+			time.Sleep(40 * time.Second)
+			interrupt()
+			s.awaitPass()
+			s.CheckCells("SELECT state FROM alarm_log.history", "")
+		}
+
+		s.write("boilers,boiler=good pressure=8")
+		time.Sleep(20 * time.Second)
+		s.awaitAlert("raised: dead boiler=broken", "no pressure since the series returned at "+returned.Format("2006-01-02 15:04:05"))
+		s.expectSubjects("raised: dead boiler=broken")
+		s.write("boilers,boiler=broken level=3")
+		s.awaitPass()
+		s.CheckCells(fmt.Sprint("SELECT state FROM alarm_log.history WHERE ts >= ", returned.Add(3*time.Minute).UnixNano()), "raised")
 	})
 }
 
