@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/data/undo"
+	"github.com/tarbitrator/tarbitrator/node/delivery"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -20,17 +21,18 @@ import (
 
 // Services are the components of a host that execute statements, whichever protocol carries them.
 type Services struct {
-	Config  query.Config // of the Engine, with its defaults
-	Cluster Cluster
-	Memory  *memory.Budget // of all statements
-	Router  *route.Router
-	Access  *access.Controller
-	Writer  *ingest.Writer
-	Engine  *query.Engine // executes SQL
-	Backups *backup.Service
-	Rollups *rollup.Service
-	Alarms  *valuealarm.Service
-	Undo    *undo.Service
+	Config   query.Config // of the Engine, with its defaults
+	Cluster  Cluster
+	Memory   *memory.Budget // of all statements
+	Router   *route.Router
+	Access   *access.Controller
+	Writer   *ingest.Writer
+	Engine   *query.Engine // executes SQL
+	Backups  *backup.Service
+	Rollups  *rollup.Service
+	Alarms   *valuealarm.Service
+	Delivery *delivery.Service
+	Undo     *undo.Service
 
 	// Calls names every method that the host serves on its port for other machines. It is set only for Config.Built.
 	Calls []string
@@ -76,10 +78,13 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 	})
 	s.Alarms = valuealarm.New(valuealarm.Config{
 		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Writer: s.Writer, Memory: s.Memory,
-		Leads:      func() bool { return n.host.AlertDuty().Leads() },
-		Targets:    func() []string { return n.alerts.ValueTargets() },
-		ConsoleURL: n.url(), Now: n.clock.Now, Zone: c.Zone, Log: n.log,
+		Leads: func() bool { return n.host.AlertDuty().Leads() }, Now: n.clock.Now, Zone: c.Zone, Log: n.log,
 	})
+	s.Delivery = delivery.New(delivery.Config{
+		Host: cluster, Alarms: s.Alarms, ConsoleURL: n.url(), Now: n.clock.Now,
+		Targets: func() []string { return n.alerts.ValueTargets() },
+	})
+	s.Alarms.Outbox = s.Delivery
 	s.Undo = undo.New(undo.Config{Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Backups: s.Backups})
 
 	for method, h := range s.Handlers() {

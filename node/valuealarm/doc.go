@@ -12,7 +12,7 @@
 //	 3. It asks the vnodes which series have received older rows. Each of those has a debt: the pass replays it again,
 //	    from its oldest late row (late.go). If the notes of a vnode are incomplete, all its series owe a whole day.
 //	 4. It compares the resulting events with the history (track.go), and writes the difference (history.go), preceded
-//	    by the alerts for it (outbox.go). Package notify sends those.
+//	    by the alerts for it (events.go). Package delivery composes those.
 //	 5. It finds the series in which an alarm may miss a fault, and which make it partial (partial.go, overdue.go, apart.go).
 //	    It warns of them (warning.go). This step comes last, so that its failure stops no alert.
 //

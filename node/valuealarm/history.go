@@ -22,14 +22,15 @@ import (
 // The lengths of the columns, in bytes.
 const (
 	nameBytes  = 264 // a qualified table in backquotes
-	textBytes  = 512
-	trendBytes = 4096
+	TextBytes  = 512
+	TrendBytes = 4096
 	linesBytes = 16000
 )
 
+// The super tables.
 const (
-	historyTable = meta.AlarmDatabase + ".history"
-	outboxTable  = meta.AlarmDatabase + ".outbox"
+	HistoryTable = meta.AlarmDatabase + ".history"
+	OutboxTable  = meta.AlarmDatabase + ".outbox"
 	uptimeTable  = meta.AlarmDatabase + ".uptime"
 
 	// maxUptimes bounds the outages that SILENT skips. Older ones count as silence.
@@ -39,10 +40,10 @@ const (
 // declarations has the super tables by name.
 var declarations = map[string]string{
 	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d)) "+
-		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, textBytes, trendBytes),
+		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, TextBytes, TrendBytes),
 	"outbox": fmt.Sprintf("(ts TIMESTAMP, sent BOOL, urgent BOOL, alarm VARCHAR(%[1]d), state VARCHAR(16), since TIMESTAMP, "+
 		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d), trips BIGINT) "+
-		"TAGS (target VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes, linesBytes),
+		"TAGS (target VARCHAR(%[1]d))", nameBytes, TextBytes, TrendBytes, linesBytes),
 	"uptime": fmt.Sprintf("(ts TIMESTAMP, ended TIMESTAMP, checked TIMESTAMP, lateness BIGINT) TAGS (source VARCHAR(%d))", nameBytes),
 }
 
@@ -75,7 +76,7 @@ func (s *Service) createHistory(ctx context.Context) error {
 		if view.DataHosts() > 1 {
 			statement += " REPLICA 2"
 		}
-		if err := s.query(ctx, statement, nil); err != nil {
+		if err := s.Query(ctx, statement, nil); err != nil {
 			return fmt.Errorf("create the database %s: %w", meta.AlarmDatabase, err)
 		}
 	}
@@ -83,7 +84,7 @@ func (s *Service) createHistory(ctx context.Context) error {
 	for name, declaration := range declarations {
 		t, err := s.openTable(ctx, sql.TableName{Database: meta.AlarmDatabase, Name: name})
 		if err != nil && outcome.Coded(err).Code == errcode.NoTable {
-			err = s.query(ctx, fmt.Sprintf("CREATE STABLE IF NOT EXISTS %s %s", t.name, declaration), nil)
+			err = s.Query(ctx, fmt.Sprintf("CREATE STABLE IF NOT EXISTS %s %s", t.name, declaration), nil)
 		}
 		if err != nil {
 			return fmt.Errorf("open %s: %w", t.name, err)
@@ -113,7 +114,7 @@ func (s *Service) addColumns(ctx context.Context) error {
 			continue
 		}
 
-		err := s.query(ctx, fmt.Sprintf("ALTER STABLE %s ADD COLUMN %s %s", name, c.name, c.kind), nil)
+		err := s.Query(ctx, fmt.Sprintf("ALTER STABLE %s ADD COLUMN %s %s", name, c.name, c.kind), nil)
 		if err != nil && !exists() { // another watcher may have been faster
 			return fmt.Errorf("add the column %s to %s: %w", c.name, name, err)
 		}
@@ -145,7 +146,7 @@ func (c change) row() ingest.TableRows {
 		Columns:    []string{"ts", "state", "series", "reading", "trend"},
 		Values: []col.Value{
 			timestamp(c.since), text(string(c.phase)),
-			clipped(c.series, textBytes), clipped(c.reading, textBytes), clipped(c.trend, trendBytes),
+			clipped(c.series, TextBytes), clipped(c.reading, TextBytes), clipped(c.trend, TrendBytes),
 		},
 	}
 }
@@ -170,8 +171,8 @@ func (s *Service) changesIn(ctx context.Context, filter string, p period, visit 
 
 func (s *Service) readChanges(ctx context.Context, items, filter, times string, visit func(change)) error {
 	conditions := where(filter, times, "state <> "+text(string(withdrawn)).SQL())
-	statement := fmt.Sprintf("SELECT %s, alarm, source, child, created FROM %s %s PARTITION BY tbname", items, historyTable, conditions)
-	return s.query(ctx, statement, func(row []col.Value) {
+	statement := fmt.Sprintf("SELECT %s, alarm, source, child, created FROM %s %s PARTITION BY tbname", items, HistoryTable, conditions)
+	return s.Query(ctx, statement, func(row []col.Value) {
 		if row[0].IsNull() {
 			return
 		}
@@ -211,7 +212,7 @@ func uptimeRow(t sql.TableName, u uptime) ingest.TableRows {
 func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now instant) (uptimes []uptime, _ error) {
 	statement := fmt.Sprintf("SELECT ts, ended, checked, lateness FROM %s WHERE %s AND ts <= %d ORDER BY ts DESC LIMIT %d",
 		uptimeTable, sourceIs(t), now, maxUptimes)
-	err := s.query(ctx, statement, func(row []col.Value) {
+	err := s.Query(ctx, statement, func(row []col.Value) {
 		uptimes = append(uptimes, uptime{
 			period:       period{instant(row[0].Int), instant(row[1].Int)},
 			replayedUpTo: instant(row[2].Int),
@@ -222,8 +223,8 @@ func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now instant)
 	return uptimes, err
 }
 
-// write stores rows in order, in as few statements as possible.
-func (s *Service) write(ctx context.Context, rows []ingest.TableRows) error {
+// Write stores rows of the database meta.AlarmDatabase in order, in as few statements as possible.
+func (s *Service) Write(ctx context.Context, rows []ingest.TableRows) error {
 	for len(rows) > 0 {
 		n := 0
 		for bytes := 0; n < len(rows) && bytes < ingest.MaxWriteBytes/2; n++ {

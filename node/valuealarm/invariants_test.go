@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
@@ -151,9 +152,21 @@ func TestSettledPositionIsOnlyACache(t *testing.T) {
 	})
 }
 
+// outboxOf is an Outbox that gives each of its targets one row.
+type outboxOf []string
+
+func (o outboxOf) Recipients(string) []string { return o }
+
+func (o outboxOf) Rows([]Event, bool) (rows []ingest.TableRows) {
+	for _, target := range o {
+		rows = append(rows, OutboxRow(target, nil, nil))
+	}
+	return rows
+}
+
 // A4: each target's alert is written before the event. TestCombinedAlertBeginsWithActiveSeries shows that it stays.
 func TestAlertsPrecedeEvents(t *testing.T) {
-	s := &Service{Config: Config{Targets: func() []string { return []string{"a", "b"} }, Now: time.Now, Zone: time.UTC}}
+	s := &Service{Config: Config{Now: time.Now, Zone: time.UTC}, Outbox: outboxOf{"a", "b"}}
 	tripped := trial{}.newTrack(calm, 0, nil)
 	tripped.machine.observe(sampleOf(100, 97, false))
 

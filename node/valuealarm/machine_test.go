@@ -158,23 +158,6 @@ func TestResentRowsStarveNoBacklog(t *testing.T) {
 	expect.Equal(t, all["backlog"] == nil, true, "the backlog has been replayed")
 }
 
-func TestPartsOfBacklogMakeOneMessage(t *testing.T) {
-	part := func(queued time.Duration, state phase) waiting {
-		w := waiting{queuedAt: instant(queued), urgent: true}
-		w.Alarm, w.State, w.Object, w.Lines = "a", string(state), "tank=1", []string{"an event"}
-		return w
-	}
-	parts := []waiting{part(0, past), part(2*minRest, past)}
-	expect.Equal(t, len(nextDue(parts, instant(pastCalmTime))), 0)
-	expect.Equal(t, len(nextDue(parts, instant(pastCalmTime+2*minRest))), 2)
-	expect.Equal(t, nextDue(append(parts, part(2*minRest, raised)), instant(2*minRest))[0].State, "raised", "the present does not wait")
-
-	message := combinePast(parts, 30, activeSeries{})
-	expect.Equal(t, message.State+": "+message.Object, "raised: tank=1 (late report of 30 past trips)")
-	expect.Equal(t, message.Lines[4], "and 28 more: see alarm_log.history")
-	expect.Equal(t, message.Past, true)
-}
-
 func TestScopeAndLimits(t *testing.T) {
 	schema := route.Schema{Columns: []col.Column{{Name: "ts"}, {Name: "level"}}}
 	parse := func(condition string) sql.Expr {
@@ -192,25 +175,4 @@ func TestScopeAndLimits(t *testing.T) {
 	values, terms := describeLimits(perTank)
 	expect.Equal(t, values, `{"level":[90,80]}`)
 	expect.Equal(t, terms, `{"level":[[{"sql":"tank = 'a'","reads":["tank"]}],[{"sql":"tank = 'b'","reads":["tank"]}]]}`)
-}
-
-func TestChatterWaitsButIsNotDropped(t *testing.T) {
-	const now = instant(maxHold)
-	alert := func(alarm string, age instant, urgent bool) waiting {
-		w := waiting{queuedAt: now - age, urgent: urgent}
-		w.Alarm = alarm
-		return w
-	}
-	a, urgent := alert("a", 0, false), alert("b", 0, true)
-	for name, c := range map[string]struct {
-		all  []waiting
-		want int
-	}{
-		"chatter continues":       {[]waiting{alert("a", instant(calmTime), false), a, a}, 0},
-		"it has calmed down":      {[]waiting{alert("a", instant(calmTime), false)}, 1},
-		"it has lasted too long":  {[]waiting{alert("a", now, false), a, a, a}, 3},
-		"another alarm is urgent": {[]waiting{a, a, a, urgent}, 1},
-	} {
-		expect.Equal(t, len(nextDue(c.all, now)), c.want, name)
-	}
 }

@@ -210,7 +210,7 @@ func (r *replay) findFirstRows(ctx context.Context, u *rule, b *batch) error {
 	conditions := where(isIn("tbname", slices.Collect(maps.Keys(tracks))), r.reader.timeCondition(">", u.endedBefore()))
 	statement := fmt.Sprintf("SELECT tbname, FIRST(%s) FROM %s %s PARTITION BY tbname",
 		quoteName(table.schema.Columns[0].Name), table.name, conditions)
-	return r.pass.service.query(ctx, statement, func(row []col.Value) {
+	return r.pass.service.Query(ctx, statement, func(row []col.Value) {
 		if t := tracks[row[0].Text]; t != nil && !row[1].IsNull() {
 			t.firstRowAt = instantIn(table.precision, row[1].Int)
 		}

@@ -174,7 +174,7 @@ func (r *reader) seriesBefore(ctx context.Context, filter string, t instant) (ma
 
 	all := map[string]*series{}
 	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.table.name, where(filter))
-	err := r.service.query(ctx, statement, func(row []col.Value) {
+	err := r.service.Query(ctx, statement, func(row []col.Value) {
 		s := r.newSeries(slices.Clone(row))
 		for _, v := range row {
 			r.memory.Charge(alloc.Size[col.Value](1) + int64(len(v.Text)))
@@ -215,7 +215,7 @@ func (r *reader) readValueTimes(ctx context.Context, all map[string]*series, whe
 	for i, field := range r.timed {
 		statement := fmt.Sprintf("SELECT tbname, %s, LAST(%s) FROM %s %s PARTITION BY tbname",
 			quoteName(r.table.schema.Columns[0].Name), quoteName(r.inputs[field].Name), r.table.name, where)
-		err := r.service.query(ctx, statement, func(row []col.Value) {
+		err := r.service.Query(ctx, statement, func(row []col.Value) {
 			if s := all[row[0].Text]; s != nil && !row[2].IsNull() {
 				s.valueTimes[i] = instantIn(r.table.precision, row[1].Int)
 			}

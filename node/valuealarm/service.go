@@ -52,9 +52,7 @@ type Config struct {
 	Writer *ingest.Writer
 	Memory *memory.Budget
 
-	Leads      func() bool     // reports whether this host leads the mnode
-	Targets    func() []string // returns the names of the targets that get alerts on values
-	ConsoleURL string          // of this host
+	Leads func() bool // reports whether this host leads the mnode
 
 	Now  func() time.Time // the cluster's clock
 	Zone *time.Location   // the cluster's time zone
@@ -65,14 +63,15 @@ type Config struct {
 // It is safe for concurrent use.
 type Service struct {
 	Config
+	Outbox Outbox // must be set before the first statement
+
 	watching atomic.Int64 // the number of running watchers
 	uptimes  *uptimeQueue
 
-	mu           sync.Mutex
-	failures     map[string]string          // why each alarm's last pass has failed, or ""; only for those that this host evaluates
-	spots        map[string]blindSpots      // of those alarms
-	warnings     map[string][]alarm.Finding // of those alarms; unlike spots, they outlast a failed pass
-	lastQueuedAt instant                    // see uniqueNow
+	mu       sync.Mutex
+	failures map[string]string          // why each alarm's last pass has failed, or ""; only for those that this host evaluates
+	spots    map[string]blindSpots      // of those alarms
+	warnings map[string][]alarm.Finding // of those alarms; unlike spots, they outlast a failed pass
 }
 
 // New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
@@ -97,7 +96,7 @@ const takeoverPause = 2500 * time.Millisecond
 func (s *Service) Run(ctx context.Context) error {
 	var storing sync.WaitGroup
 	defer storing.Wait()
-	storing.Go(func() { s.uptimes.run(ctx, s.write) })
+	storing.Go(func() { s.uptimes.run(ctx, s.Write) })
 
 	var running jobs.Set[string]
 	defer running.Reconcile(ctx, nil)
@@ -145,7 +144,7 @@ func (s *Service) watchers(seen map[sql.TableName]*deliveries) (map[string]func(
 func (s *Service) report(a meta.Alarm, spots blindSpots, err error) {
 	var reason string
 	if err != nil {
-		reason = printable.Truncate(err.Error(), textBytes)
+		reason = printable.Truncate(err.Error(), TextBytes)
 	}
 
 	s.mu.Lock()
@@ -237,9 +236,12 @@ func onLeader[T any](s *Service, read func() T) func(context.Context, id.Group, 
 // now returns the cluster's time in whole milliseconds, which every precision can express.
 func (s *Service) now() instant { return instantOf(s.Now().Truncate(time.Millisecond)) }
 
-func (s *Service) formatTime(t instant) string {
-	return t.time().In(s.Zone).Format("2006-01-02 15:04:05 MST")
+// FormatTime formats a time for a message, in the cluster's zone.
+func (s *Service) FormatTime(t time.Time) string {
+	return t.In(s.Zone).Format("2006-01-02 15:04:05 MST")
 }
+
+func (s *Service) formatTime(t instant) string { return s.FormatTime(t.time()) }
 
 // openTable returns the current schema of a table. After an error, the other fields are set as far as they are known.
 func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, error) {
@@ -256,8 +258,8 @@ func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, err
 	return t, err
 }
 
-// query runs a statement, and calls visit for each row. visit must not retain the slice.
-func (s *Service) query(ctx context.Context, statement string, visit func(row []col.Value)) error {
+// Query runs a statement as root, and calls visit for each row. visit must not retain the slice.
+func (s *Service) Query(ctx context.Context, statement string, visit func(row []col.Value)) error {
 	return s.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
 		for _, row := range (&route.Part{Columns: page.Columns, Rows: page.Rows}).AllRows() {
 			visit(row)

@@ -65,7 +65,7 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 		return nil, err
 	}
 
-	if len(s.Targets()) == 0 {
+	if len(s.Outbox.Recipients(a.Name)) == 0 {
 		warnings = append(warnings, "no target gets the alerts of this alarm: see tnode help data/alarms")
 	}
 	if len(warnings) > 0 {
@@ -125,7 +125,7 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 		return nil, nil, err
 	}
 
-	ended = route.NewPart(varchar("ignored_series", textBytes), timeColumn("last_row"))
+	ended = route.NewPart(varchar("ignored_series", TextBytes), timeColumn("last_row"))
 	err = s.withReader(ctx, t, func(r *reader) error {
 		localTimes := sql.ReadStrictly
 		if a.Restored {
@@ -147,7 +147,7 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 			last := all[name].lastRowAt
 			isWatched := u.timed < 0 || all[name].valueTimes[u.timed] != 0
 			if isWatched && last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
-				ended.AddRow(clipped(r.label(all[name]), textBytes), listedTime(last))
+				ended.AddRow(clipped(r.label(all[name]), TextBytes), listedTime(last))
 			}
 		}
 
@@ -232,7 +232,7 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 		retirement.child, retirement.series = child, label
 		rows = append(rows, retirement.row())
 	}
-	return result, s.write(ctx, rows)
+	return result, s.Write(ctx, rows)
 }
 
 // labelsOf returns the labels of the series that CLEAR ALARM selects with a condition on tags, by child table.
@@ -271,19 +271,24 @@ func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string,
 		history = append(history, c.row())
 		n.reports = append(n.reports, report{change: c})
 	}
-	return ends, s.write(ctx, append(s.outboxRows(n), history...))
+	return ends, s.Write(ctx, append(s.outboxRows(n), history...))
 }
 
 // eachRaised visits the start of each alarm that has not ended. filter is as for lastChanges.
 func (s *Service) eachRaised(ctx context.Context, filter string, visit func(change)) error {
-	if _, exists := s.Host.View().Database(meta.AlarmDatabase); !exists {
-		return nil
-	}
-	return s.lastChanges(ctx, filter, s.now().add(window), func(c change) { // another host's clock may be ahead
+	return s.eachLatest(ctx, filter, func(c change) {
 		if c.phase == raised {
 			visit(c)
 		}
 	})
+}
+
+// eachLatest visits the last change of each alarm and series. filter is as for lastChanges.
+func (s *Service) eachLatest(ctx context.Context, filter string, visit func(change)) error {
+	if _, exists := s.Host.View().Database(meta.AlarmDatabase); !exists {
+		return nil
+	}
+	return s.lastChanges(ctx, filter, s.now().add(window), visit) // another host's clock may be ahead
 }
 
 var errNoAlarm = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: no alarm has this name: see SHOW ALARM RULES"}
@@ -374,9 +379,9 @@ func (s *Service) leaderStates(ctx context.Context) (failures map[string]string,
 // showActive lists the raised series that the caller may read, the newest first.
 func (s *Service) showActive(ctx context.Context, c query.Call, _ *sql.Show) (*query.Result, error) {
 	c.Release() // it runs a statement
-	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("series", textBytes), varchar("reading", textBytes),
+	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("series", TextBytes), varchar("reading", TextBytes),
 		timeColumn("since"), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
-		varchar("child", sql.MaxName), varchar("trend", trendBytes))
+		varchar("child", sql.MaxName), varchar("trend", TrendBytes))
 	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
 		view, user := s.Host.View(), s.Access.UserOf(c.Session)
 		readable, err := s.readable(ctx, c.Session)

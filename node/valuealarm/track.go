@@ -37,6 +37,34 @@ type report struct {
 	endedAt instant // the end of a trip that was over before its late start was found; otherwise zero
 }
 
+// news collects what one pass or statement must report of one alarm.
+type news struct {
+	reports []report
+	urgent  bool // the alerts are within the rate limits
+}
+
+// with adds reports to n and returns n. If n is nil, it allocates a new value.
+func (n *news) with(reports []report, urgent bool) *news {
+	if n == nil {
+		n = &news{}
+	}
+	n.urgent = n.urgent || urgent
+	n.reports = append(n.reports, reports...)
+	return n
+}
+
+// splitPast separates the reports of past trips from the others.
+func splitPast(reports []report) (over, current []report) {
+	for _, r := range reports {
+		if r.endedAt != 0 {
+			over = append(over, r)
+		} else {
+			current = append(current, r)
+		}
+	}
+	return over, current
+}
+
 // corrections returns the changes that make the history equal to the replay (A1).
 func (t *track) corrections(child string) (changes []change) {
 	if len(t.machine.events)+len(t.recorded) == 0 {
