@@ -130,7 +130,8 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, shipsAll bool) bool
 	awaited, err := p.source.readInventory(ctx)
 	maps.DeleteFunc(awaited.grants, func(g grant, _ bool) bool {
 		copied := awaited.shipped[g.on.Database] || g.on.Database == "" && shipsAll
-		return !copied
+		isUnknown := g.privilege == sql.Acknowledging.String() && !sink.level.Has(level.Eighth)
+		return !copied || isUnknown
 	})
 	for ; err == nil; err = loop.Pause(ctx, pollInterval) {
 		atSink, err := sink.readInventory(ctx)

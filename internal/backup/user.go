@@ -33,6 +33,7 @@ type Grant struct {
 	Replicate bool `json:"replicate,omitempty"`
 	Insert    bool `json:"insert,omitempty"`
 	Upload    bool `json:"upload,omitempty"`
+	Ack       bool `json:"ack,omitempty"`
 }
 
 // DecodeUser parses the JSON form of a user.

@@ -59,7 +59,7 @@ func (p *parser) account(a *Account) {
 	p.unsupported("the user option ", []string{"host", "add host", "drop host", "is_import", "privilege"})
 }
 
-// privilege parses {READ | INSERT | WRITE | ALL | REPLICATE | UPLOAD}, ... ON db.table {TO | FROM} user.
+// privilege parses {READ | INSERT | WRITE | ACK | ALL | REPLICATE | UPLOAD}, ... ON db.table {TO | FROM} user.
 func (p *parser) privilege(preposition string) *Grant {
 	var privileges Privilege
 	for {
@@ -70,6 +70,8 @@ func (p *parser) privilege(preposition string) *Grant {
 			privileges |= Inserting
 		case p.accept("write"):
 			privileges |= Write
+		case p.accept("ack"):
+			privileges |= Acknowledging
 		case p.accept("replicate"):
 			privileges |= Replication
 		case p.accept("upload"):
@@ -196,6 +198,7 @@ func (p Privilege) String() string {
 	take(Read, "READ")
 	take(Write, "WRITE")
 	take(Inserting, "INSERT")
+	take(Acknowledging, "ACK")
 	take(Replication, "REPLICATE")
 	take(Uploading, "UPLOAD")
 	if len(words) == 0 {

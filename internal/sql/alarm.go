@@ -3,6 +3,7 @@ package sql
 import (
 	"fmt"
 	"time"
+	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -15,6 +16,8 @@ const (
 	MaxAlarmName = 64
 	// MaxAlarmBytes limits a CREATE ALARM, which the metadata stores.
 	MaxAlarmBytes = 2 << 10
+	// MaxAckComment limits the COMMENT of ACK ALARM, in bytes.
+	MaxAckComment = 400
 	maxAlarmDelay = 366 * 24 * time.Hour
 )
 
@@ -43,6 +46,13 @@ type DropAlarm struct {
 type ClearAlarm struct {
 	Name  string
 	Where Expr // on tags; nil for all series
+}
+
+// AckAlarm is ACK ALARM name [WHERE condition] [COMMENT 'text'].
+type AckAlarm struct {
+	Name    string
+	Where   Expr // on tags; nil for all series
+	Comment string
 }
 
 // createAlarm parses the rest of CREATE ALARM.
@@ -95,6 +105,24 @@ func (p *parser) clearAlarm() *ClearAlarm {
 	s := &ClearAlarm{Name: p.ident(MaxAlarmName)}
 	if p.accept("where") {
 		s.Where = p.expr()
+	}
+	return s
+}
+
+// ackAlarm parses the rest of ACK ALARM.
+func (p *parser) ackAlarm() *AckAlarm {
+	s := &AckAlarm{Name: p.ident(MaxAlarmName)}
+	if p.accept("where") {
+		s.Where = p.expr()
+	}
+	if p.accept("comment") {
+		s.Comment = p.stringLit()
+	}
+
+	if len(s.Comment) > MaxAckComment {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: COMMENT has %d bytes, at most %d: shorten it", len(s.Comment), MaxAckComment))
+	} else if !utf8.ValidString(s.Comment) {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: COMMENT must be valid UTF-8"))
 	}
 	return s
 }
@@ -156,3 +184,15 @@ func (s *ClearAlarm) String() string {
 
 // Permissions implements Statement. The executor checks those of the alarm's CREATE ALARM.
 func (*ClearAlarm) Permissions() []Permission { return nil }
+
+// String implements Statement.
+func (s *AckAlarm) String() string {
+	text := "ACK ALARM " + quoteName(s.Name)
+	if s.Where != nil {
+		text += " WHERE " + s.Where.String()
+	}
+	return text + when(s.Comment != "", " COMMENT "+col.Quote(s.Comment))
+}
+
+// Permissions implements Statement. The executor checks RightAck on the alarm's table.
+func (*AckAlarm) Permissions() []Permission { return nil }

@@ -257,9 +257,10 @@ type Privilege uint8
 const (
 	Read Privilege = 1 << iota
 	Write
-	Replication // REPLICATE, for pipes and restore; implies Read and Write
-	Inserting   // INSERT, the part of Write that removes and renames nothing
-	Uploading   // UPLOAD, the part of Replication that a pipe without removals needs
+	Replication   // REPLICATE, for pipes and restore; implies Read and Write
+	Inserting     // INSERT, the part of Write that removes and renames nothing
+	Uploading     // UPLOAD, the part of Replication that a pipe without removals needs
+	Acknowledging // ACK, for ACK ALARM; All includes it without naming it
 
 	All = Read | Write
 )

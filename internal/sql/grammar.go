@@ -185,6 +185,12 @@ var Grammar = []Topic{{
 		"CREATE OR REPLACE ALARM dead_meter ON pumps WHEN flow SILENT FOR 5m",
 	},
 }, {
+	Name:   "ACK ALARM",
+	Syntax: "ACK ALARM alarm [WHERE condition] [COMMENT 'text']",
+	Text: "Acknowledges the raised series whose tags match, and counts them. That ends their reminders until their next trip. " +
+		"The history gets the account and the comment, of up to 400 bytes. It needs ACK on the alarm's table.",
+	Examples: []string{"ACK ALARM runs_dry WHERE tbname = 'p1' COMMENT 'valve opened'"},
+}, {
 	Name:     "CLEAR ALARM",
 	Syntax:   "CLEAR ALARM alarm [WHERE condition]",
 	Text:     "Ends an alarm for the series whose tags match, until their next row. It needs the same privileges as CREATE ALARM.",
@@ -441,17 +447,19 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",
-	Syntax: "GRANT {READ | INSERT | WRITE | ALL | REPLICATE | UPLOAD}, ...\n  ON {*.* | db.* | db.table} TO user",
+	Syntax: "GRANT {READ | INSERT | WRITE | ACK | ALL | REPLICATE | UPLOAD}, ...\n  ON {*.* | db.* | db.table} TO user",
 	Text: "INSERT writes rows, and creates and widens tables. WRITE can also delete, drop, rename and set tags. " +
-		"Neither includes READ. A grant on a super table applies to all its child tables. ALL is READ and WRITE. " +
+		"Neither includes READ. A grant on a super table applies to all its child tables. " +
+		"ALL is READ and WRITE, which together include ACK, the privilege for ACK ALARM. " +
 		"REPLICATE, which pipes and tnode restore need, applies to whole databases and includes READ, WRITE and UPLOAD. " +
 		"UPLOAD is for a site's account at a hub. " +
 		"It admits only a pipe with 'source.removals'='false', and neither queries nor changes through SQL.",
 	Examples: []string{"GRANT READ ON plant.* TO grafana"},
 }, {
 	Name:   "REVOKE",
-	Syntax: "REVOKE {READ | INSERT | WRITE | ALL | REPLICATE | UPLOAD}, ...\n  ON {*.* | db.* | db.table} FROM user",
-	Text: "Revokes every grant within the given scope. It is refused if a wider grant would still give the privilege. " +
+	Syntax: "REVOKE {READ | INSERT | WRITE | ACK | ALL | REPLICATE | UPLOAD}, ...\n  ON {*.* | db.* | db.table} FROM user",
+	Text: "Revokes every grant within the given scope. " +
+		"It is refused if a wider grant would still give the privilege, or READ and WRITE would still give ACK. " +
 		"Revoking any privilege also revokes REPLICATE, and revoking INSERT also revokes WRITE. REVOKE ALL leaves no privilege.",
 	Examples: []string{"REVOKE READ ON plant.* FROM grafana"},
 }, {

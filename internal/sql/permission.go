@@ -24,6 +24,7 @@ const (
 	RightUpload      // use the pipe endpoints for that database, without removals
 	RightImportUsers // import users and grants through a pipe
 	RightReadAll     // read all databases, including future ones
+	RightAck         // acknowledge the alarms on Permission.On
 )
 
 // Writes reports whether r is needed to change rows or tables.

@@ -76,7 +76,7 @@ func PropertiesOf(s Statement) Properties {
 		return Properties{Atomicity: Stepwise, TimeLimit: PerStep}
 	case *UndropOrPurge:
 		return Properties{Atomicity: Deferred, TimeLimit: PerStep, Database: when(s.Object.Name == "", s.As)}
-	case *CreateStream, *CreateAlarm, *DropAlarm, *ClearAlarm:
+	case *CreateStream, *CreateAlarm, *DropAlarm, *ClearAlarm, *AckAlarm:
 		return Properties{TimeLimit: PerStep}
 	case *CreateDatabase:
 		return Properties{TimeLimit: SchemaWait, Idempotent: s.IfNotExists, Database: s.Name}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -87,7 +88,29 @@ func (c RevokeRights) revoked() sql.Privilege {
 	if c.Upload || c.Privileges()&sql.All == sql.All {
 		p |= sql.Uploading | sql.Replication
 	}
+
+	// Every REVOKE takes REPLICATE. Naming it keeps the record from looking like that of ENABLE 0 to a sink that ignores ACK.
+	if c.Ack {
+		p |= sql.Replication
+	}
 	return p
+}
+
+// leavesAck reports whether c is meant to take ACK, but u would still have it somewhere in the scope.
+func (c RevokeRights) leavesAck(u meta.User) bool {
+	if !c.Ack && c.Privileges()&sql.All != sql.All {
+		return false
+	}
+
+	u.Grants = slices.Clone(u.Grants)
+	scopes := []meta.Grant{c.Grant}
+	for i, g := range u.Grants {
+		if g.Within(meta.Grant{Database: c.Database, Table: c.Table}) {
+			u.Grants[i] = g.Without(c.revoked())
+			scopes = append(scopes, g)
+		}
+	}
+	return slices.ContainsFunc(scopes, func(g meta.Grant) bool { return u.MayAck(g.Database, g.Table, g.Of) })
 }
 
 // apply removes the privileges from all grants in the scope. It fails if the account would keep one
@@ -111,6 +134,10 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 			return Reject(errcode.Conflict,
 				"user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
+	}
+	if v.Level.Has(level.Eighth) && c.leavesAck(*u) {
+		return Reject(errcode.Conflict, "user %s would keep ACK through a wider grant, or through READ and WRITE together: "+
+			"see SHOW GRANTS, revoke one of those, then grant the privileges to keep", c.User)
 	}
 
 	recorded := recordsChanges(v, *u) && c.Privileges() != 0

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -290,5 +291,42 @@ func TestSavedGrantsAreBounded(t *testing.T) {
 	ForgetTables{"plant", []string{"newest"}, meta.Grace{Dropped: 2, Until: 9}}.apply(v, t0)
 	if n := len(v.SavedGrants); n != maxGrants || v.SavedGrants[n-1].Table != "newest" {
 		t.Errorf("got %d saved grants that end with %+v, want %d and the newest", n, v.SavedGrants[n-1], maxGrants)
+	}
+}
+
+func TestAckPrivilege(t *testing.T) {
+	ackA, allA := meta.Grant{Database: "a", Ack: true}, meta.Grant{Database: "a", Read: true, Write: true}
+	ackT, allT := meta.Grant{Database: "a", Table: "t", Ack: true}, meta.Grant{Database: "a", Table: "t", Read: true, Write: true}
+	for _, c := range []struct {
+		granted []meta.Grant
+		revoked meta.Grant
+		keeps   bool // the REVOKE is refused
+	}{
+		{[]meta.Grant{ackA, readA}, ackA, false},
+		{[]meta.Grant{ackT}, meta.Grant{Ack: true}, false},
+		{[]meta.Grant{ackT, allA}, allA, false},
+		{[]meta.Grant{{Database: "a", Replicate: true}}, ackA, false},
+		{[]meta.Grant{ackA}, ackT, true},
+		{[]meta.Grant{ackA}, allT, true},
+		{[]meta.Grant{allT}, ackA, true},
+		{[]meta.Grant{{Read: true}, {Database: "a", Write: true}}, ackA, true},
+	} {
+		f := newPipeFixture(t, t0)
+		f.Level = level.Newest
+		f.mustApply(CreateUser{Name: "u", Hash: testHash})
+		for _, g := range c.granted {
+			f.mustApply(GrantRights{"u", g})
+		}
+		before, _ := f.User("u")
+		had := before.MayAck("a", "t", "")
+
+		if c.keeps {
+			f.mustReject(RevokeRights{"u", c.revoked}, "would keep")
+		} else {
+			f.mustApply(RevokeRights{"u", c.revoked})
+		}
+		if after, _ := f.User("u"); !had || after.MayAck("a", "t", "") != c.keeps {
+			t.Errorf("%+v: had ACK: %t, and now has %+v", c, had, after.Grants)
+		}
 	}
 }

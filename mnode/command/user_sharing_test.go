@@ -288,3 +288,25 @@ func TestOnlyALaterDropActsByName(t *testing.T) {
 		}
 	}
 }
+
+// A sink below level 8 ignores ACK. It must not take the record of a REVOKE that names nothing else for an ENABLE 0.
+func TestAckThroughAPipe(t *testing.T) {
+	for _, sinkLevel := range []level.Level{level.Seventh, level.Eighth} {
+		source, sink := sharedAccount(t, level.Eighth)
+		sink.Level = sinkLevel
+		for _, step := range []struct {
+			command Command
+			mayAck  bool
+		}{
+			{GrantRights{"u", meta.Grant{Database: "a", Ack: true}}, sinkLevel == level.Eighth},
+			{RevokeRights{"u", meta.Grant{Ack: true}}, false},
+		} {
+			source.mustApply(step.command)
+			source.sendUsers(sink, asRoot)
+			u, _ := sink.User("u")
+			if !u.Enabled || !u.MayRead("a", "", "") || u.MayAck("a", "", "") != step.mayAck || !sinkLevel.Has(level.Of(u)) {
+				t.Errorf("level %d, after %+v: got %+v", sinkLevel, step.command, u)
+			}
+		}
+	}
+}

@@ -138,6 +138,10 @@ type Importer struct {
 // that the pipe may not repeat here, so that an operator must, or "".
 func (im Importer) Plan(offered User) (c UserImport, changes bool, held string) {
 	v := im.View
+	if !v.Level.Has(level.Eighth) {
+		offered = offered.withoutAck()
+	}
+
 	local, exists := v.User(offered.Name)
 	switch {
 	case IsLocalAccount(offered.Name), !exists && (offered.Super || v.hasDropped(offered, false)):
@@ -167,6 +171,18 @@ func (im Importer) Plan(offered User) (c UserImport, changes bool, held string) 
 	}
 
 	return c, c.complete(local, next) || !exists, held
+}
+
+// withoutAck returns u as a program below level 8 would decode it.
+func (u User) withoutAck() User {
+	u.Grants, u.Sharing.Removals = slices.Clone(u.Grants), slices.Clone(u.Sharing.Removals)
+	for i := range u.Grants {
+		u.Grants[i].Ack = false
+	}
+	for i := range u.Sharing.Removals {
+		u.Sharing.Removals[i].Revoked.Ack = false
+	}
+	return u
 }
 
 // complete sets c.User, and reports whether c changes local.

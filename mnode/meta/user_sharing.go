@@ -196,6 +196,9 @@ func (u User) Revision() string {
 	}
 	for _, g := range u.Grants {
 		text = fmt.Appendln(text, g.Database, g.Table, g.Read, g.Write, g.Replicate, g.Insert, g.Upload)
+		if g.Ack { // no grant has it below level 8
+			text = fmt.Appendln(text, "ack")
+		}
 	}
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }

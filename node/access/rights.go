@@ -243,7 +243,7 @@ func (c *Controller) hasRight(ctx context.Context, s Session, u *meta.User, n sq
 		return u.ImportUsers, nil
 	case sql.RightReadAll:
 		return u.MayRead("", "", ""), nil
-	case sql.RightRead, sql.RightInsert, sql.RightWrite, sql.RightDescribe:
+	case sql.RightRead, sql.RightInsert, sql.RightWrite, sql.RightAck, sql.RightDescribe:
 		return c.hasTableRight(ctx, s, u, n)
 	}
 	return false, nil
@@ -258,6 +258,8 @@ func Granted(u *meta.User, r sql.Right, database, table, stable string) bool {
 		return u.MayInsert(database, table, stable)
 	case sql.RightWrite:
 		return u.MayWrite(database, table, stable)
+	case sql.RightAck:
+		return u.MayAck(database, table, stable)
 	}
 	return u.MaySee(database, table, stable)
 }
@@ -315,6 +317,8 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 		lacks = fmt.Sprintf("has no UPLOAD on %s (GRANT UPLOAD ON %s TO %s)", on, on, s.User)
 	case sql.RightInsert:
 		lacks = fmt.Sprintf("has no INSERT or WRITE on %s (GRANT INSERT ON %s TO %s)", on, on, s.User)
+	case sql.RightAck:
+		lacks = fmt.Sprintf("has no ACK on %s (GRANT ACK ON %s TO %s)", on, on, s.User)
 	case sql.RightWrite:
 		lacks = fmt.Sprintf("has no WRITE on %s (GRANT WRITE ON %s TO %s)", on, on, s.User)
 	}

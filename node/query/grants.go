@@ -91,7 +91,10 @@ func (e *Engine) showGrants(s access.Session) *Result {
 			for _, p := range []struct {
 				has  bool
 				name string
-			}{{g.Read, "read"}, {g.Insert, "insert"}, {g.Write, "write"}, {g.Replicate, "replicate"}, {g.Upload, "upload"}} {
+			}{
+				{g.Read, "read"}, {g.Insert, "insert"}, {g.Write, "write"}, {g.Ack, "ack"},
+				{g.Replicate, "replicate"}, {g.Upload, "upload"},
+			} {
 				if p.has {
 					t.AddRow(text(u.Name), text(p.name), text(cmp.Or(g.Database, "*")), text(g.Table))
 				}

@@ -19,6 +19,8 @@ const (
 	Gone    = string(gone)
 	Retired = string(retired)
 	Dropped = string(dropped)
+
+	Acknowledged = string(acknowledged)
 )
 
 // These durations of the evaluation also concern messages.
@@ -33,6 +35,9 @@ type Event struct {
 	At                     time.Time
 	State                  string
 	Series, Reading, Trend string
+
+	// Ack is the last acknowledgement of the trip that the event begins, or nil. Only Latest sets it.
+	Ack *Event
 
 	// Only an event that is passed to an Outbox has these.
 	Late   bool      // it was found more than lateAlert after its time
@@ -82,12 +87,25 @@ func (s *Service) outboxRows(n *news) []ingest.TableRows {
 
 // Latest returns the last event of each series of some alarms, the oldest first. An alarm that does not exist has none.
 func (s *Service) Latest(ctx context.Context, alarms ...string) (events []Event, _ error) {
-	view := s.Host.View()
-	err := s.eachLatest(ctx, isIn("alarm", alarms), func(c change) {
+	view, filter := s.Host.View(), isIn("alarm", alarms)
+	var latest []change
+	err := s.eachLatest(ctx, filter, func(c change) {
 		if a, _ := view.Alarm(c.alarm); c.isOf(a) {
-			events = append(events, c.event())
+			latest = append(latest, c)
 		}
 	})
+	if err != nil {
+		return nil, err
+	}
+	acks, err := s.acksOf(ctx, filter, latest)
+
+	for _, c := range latest {
+		e := c.event()
+		if ack, ok := acks[c.key()]; ok {
+			e.Ack = new(ack.event())
+		}
+		events = append(events, e)
+	}
 	slices.SortFunc(events, func(a, b Event) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Series, b.Series)) })
 	return events, err
 }

@@ -39,8 +39,8 @@ const (
 
 // declarations has the super tables by name.
 var declarations = map[string]string{
-	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d)) "+
-		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, TextBytes, TrendBytes),
+	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d), "+
+		"trip TIMESTAMP) TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, TextBytes, TrendBytes),
 	"outbox": fmt.Sprintf("(ts TIMESTAMP, sent BOOL, urgent BOOL, alarm VARCHAR(%[1]d), state VARCHAR(16), since TIMESTAMP, "+
 		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d), trips BIGINT) "+
 		"TAGS (target VARCHAR(%[1]d))", nameBytes, TextBytes, TrendBytes, linesBytes),
@@ -97,9 +97,10 @@ func (s *Service) createHistory(ctx context.Context) error {
 	return nil
 }
 
-// addedColumns has the columns of declarations that tables from level 5 lack.
+// addedColumns has the columns of declarations that tables from earlier levels lack.
 var addedColumns = []struct{ table, name, kind string }{
 	{"outbox", "trips", "BIGINT"}, {"uptime", "checked", "TIMESTAMP"}, {"uptime", "lateness", "BIGINT"},
+	{"history", "trip", "TIMESTAMP"},
 }
 
 // addColumns adds the missing ones of addedColumns.
@@ -108,7 +109,7 @@ func (s *Service) addColumns(ctx context.Context) error {
 		name := sql.TableName{Database: meta.AlarmDatabase, Name: c.table}
 		exists := func() bool {
 			t, err := s.openTable(ctx, name)
-			return err == nil && slices.ContainsFunc(t.schema.Columns, func(column col.Column) bool { return column.Name == c.name })
+			return err == nil && t.hasColumn(c.name)
 		}
 		if exists() {
 			continue
@@ -159,9 +160,17 @@ func childName(stable string, tags ...string) string {
 
 func sourceIs(t sql.TableName) string { return "source = " + text(t.String()).SQL() }
 
+func alarmIs(a meta.Alarm) string { return sourceIs(a.Table) + " AND alarm = " + text(a.Name).SQL() }
+
+// A query selects these for changeOf.
+const (
+	lastItems   = "LAST(ts), LAST(state), LAST(series), LAST(reading), LAST(trend)"
+	historyTags = "alarm, source, child, created"
+)
+
 // lastChanges visits the last change before t of each alarm and series. filter is a condition on tags, or empty.
 func (s *Service) lastChanges(ctx context.Context, filter string, t instant, visit func(change)) error {
-	return s.readChanges(ctx, "LAST(ts), LAST(state), LAST(series), LAST(reading), LAST(trend)", filter, fmt.Sprint("ts < ", t), visit)
+	return s.readChanges(ctx, lastItems, filter, fmt.Sprint("ts < ", t), visit)
 }
 
 // changesIn visits the changes in a period, those of each alarm and series in time order. filter is as for lastChanges.
@@ -170,18 +179,21 @@ func (s *Service) changesIn(ctx context.Context, filter string, p period, visit 
 }
 
 func (s *Service) readChanges(ctx context.Context, items, filter, times string, visit func(change)) error {
-	conditions := where(filter, times, "state <> "+text(string(withdrawn)).SQL())
-	statement := fmt.Sprintf("SELECT %s, alarm, source, child, created FROM %s %s PARTITION BY tbname", items, HistoryTable, conditions)
+	conditions := where(filter, times, fmt.Sprintf("state <> '%s'", withdrawn), "tbname NOT LIKE "+ackTables)
+	statement := fmt.Sprintf("SELECT %s, %s FROM %s %s PARTITION BY tbname", items, historyTags, HistoryTable, conditions)
 	return s.Query(ctx, statement, func(row []col.Value) {
-		if row[0].IsNull() {
-			return
+		if !row[0].IsNull() {
+			visit(changeOf(row))
 		}
-		visit(change{
-			state:  state{phase(row[1].Text), instant(row[0].Int)},
-			series: row[2].Text, reading: row[3].Text, trend: row[4].Text,
-			alarm: row[5].Text, source: row[6].Text, child: row[7].Text, createdAt: instant(row[8].Int),
-		})
 	})
+}
+
+func changeOf(row []col.Value) change {
+	return change{
+		state:  state{phase(row[1].Text), instant(row[0].Int)},
+		series: row[2].Text, reading: row[3].Text, trend: row[4].Text,
+		alarm: row[5].Text, source: row[6].Text, child: row[7].Text, createdAt: instant(row[8].Int),
+	}
 }
 
 // An uptime is a period in which a table was watched without an outage, and what the next watcher needs to continue.

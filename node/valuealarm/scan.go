@@ -32,6 +32,10 @@ type table struct {
 	dbCreatedAt instant // when its database was created
 }
 
+func (t table) hasColumn(name string) bool {
+	return slices.ContainsFunc(t.schema.Columns, func(c col.Column) bool { return c.Name == name })
+}
+
 // A reader reads one table for some rules. It lasts for one pass or statement.
 type reader struct {
 	service *Service
@@ -299,11 +303,15 @@ func (r *reader) label(s *series) string {
 
 // where returns a WHERE clause with the conditions that are not empty.
 func where(conditions ...string) string {
-	conditions = slices.DeleteFunc(conditions, func(c string) bool { return c == "" })
-	if len(conditions) == 0 {
-		return ""
+	if all := and(conditions...); all != "" {
+		return "WHERE " + all
 	}
-	return "WHERE " + strings.Join(conditions, " AND ")
+	return ""
+}
+
+// and joins the conditions that are not empty.
+func and(conditions ...string) string {
+	return strings.Join(slices.DeleteFunc(conditions, func(c string) bool { return c == "" }), " AND ")
 }
 
 // isIn returns the condition that a tag has one of some texts.

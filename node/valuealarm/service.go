@@ -83,6 +83,7 @@ func New(c Config) *Service {
 	query.Handle(c.Engine, &sql.CreateAlarm{}, s.runCreate)
 	query.Handle(c.Engine, &sql.DropAlarm{}, s.runDrop)
 	query.Handle(c.Engine, &sql.ClearAlarm{}, s.runClear)
+	query.Handle(c.Engine, &sql.AckAlarm{}, s.runAck)
 	query.Handle(c.Engine, &sql.Show{Kind: sql.ShowAlarmRules}, s.showRules)
 	query.Handle(c.Engine, &sql.Show{Kind: sql.ShowValueAlarms}, s.showActive)
 	return s

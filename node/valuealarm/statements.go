@@ -192,23 +192,19 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 		return nil, err
 	}
 
-	t, err := s.openTable(ctx, a.Table)
-	if err != nil {
-		return nil, err
-	}
-	if field := firstField(q.Where, t.schema); field != "" { // any old row would match it
-		return nil, invalid("CLEAR ALARM selects series by their tags, but %s is a field: see SHOW VALUE ALARMS", field)
-	}
-
 	reason := "CLEAR ALARM by " + c.Session.User
 	if q.Where == nil {
 		ended, err := s.end(ctx, a, retired, reason, func(string) bool { return true })
 		return &query.Result{Affected: int64(len(ended))}, err
 	}
 
-	labels, err := s.labelsOf(ctx, t, q.Where)
+	labels, err := s.labelsOf(ctx, "CLEAR ALARM", a, q.Where)
 	if err != nil {
 		return nil, err
+	}
+	if len(labels) > maxListed {
+		return nil, invalid("CLEAR ALARM selects %d series, at most %d: narrow its WHERE, or omit it to clear the raised series",
+			len(labels), maxListed)
 	}
 	ended, err := s.end(ctx, a, retired, reason, func(child string) bool { return labels[child] != "" })
 	if err != nil {
@@ -235,15 +231,19 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 	return result, s.Write(ctx, rows)
 }
 
-// labelsOf returns the labels of the series that CLEAR ALARM selects with a condition on tags, by child table.
-func (s *Service) labelsOf(ctx context.Context, t table, condition sql.Expr) (map[string]string, error) {
+// labelsOf returns the labels of the series that a statement selects with a condition on tags, by child table.
+func (s *Service) labelsOf(ctx context.Context, statement string, a meta.Alarm, condition sql.Expr) (map[string]string, error) {
+	t, err := s.openTable(ctx, a.Table)
+	if err != nil {
+		return nil, err
+	}
+	if field := firstField(condition, t.schema); field != "" { // any old row would match it
+		return nil, invalid("%s selects series by their tags, but %s is a field: see SHOW VALUE ALARMS", statement, field)
+	}
+
 	labels := map[string]string{}
 	return labels, s.withReader(ctx, t, func(r *reader) error {
 		all, err := r.seriesBefore(ctx, "("+condition.String()+")", s.now())
-		if len(all) > maxListed {
-			return invalid("CLEAR ALARM selects %d series, at most %d: narrow its WHERE, or omit it to clear the raised series",
-				len(all), maxListed)
-		}
 		for child, series := range all {
 			labels[child] = r.label(series)
 		}
@@ -255,7 +255,7 @@ func (s *Service) labelsOf(ctx context.Context, t table, condition sql.Expr) (ma
 func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string, matches func(child string) bool) ([]change, error) {
 	var ends []change
 	now := s.now()
-	err := s.eachRaised(ctx, sourceIs(a.Table)+" AND alarm = "+text(a.Name).SQL(), func(c change) {
+	err := s.eachRaised(ctx, alarmIs(a), func(c change) {
 		if c.isOf(a) && matches(c.child) {
 			c.state, c.reading = state{p, max(now, c.since+1)}, reason
 			ends = append(ends, c)
@@ -293,7 +293,7 @@ func (s *Service) eachLatest(ctx context.Context, filter string, visit func(chan
 
 var errNoAlarm = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: no alarm has this name: see SHOW ALARM RULES"}
 
-// authorize returns the named alarm if the caller could have created it. q is for the audit log.
+// authorize returns the named alarm if the caller may run q on it. A statement other than ACK ALARM needs the rights to create it.
 func (s *Service) authorize(ctx context.Context, caller access.Session, q sql.Statement, name string) (meta.Alarm, error) {
 	view, err := s.refresh(ctx)
 	if err != nil {
@@ -305,6 +305,9 @@ func (s *Service) authorize(ctx context.Context, caller access.Session, q sql.St
 	}
 	if s.Access.UserOf(caller).Super { // even if the database is gone
 		return a, nil
+	}
+	if _, isAck := q.(*sql.AckAlarm); isAck {
+		return a, s.Access.Allow(ctx, caller, q, sql.Permission{Right: sql.RightAck, On: a.Table})
 	}
 	return a, s.Access.Allow(ctx, caller, q, (&sql.CreateAlarm{Table: a.Table}).Permissions()...)
 }
@@ -381,7 +384,7 @@ func (s *Service) showActive(ctx context.Context, c query.Call, _ *sql.Show) (*q
 	c.Release() // it runs a statement
 	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("series", TextBytes), varchar("reading", TextBytes),
 		timeColumn("since"), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
-		varchar("child", sql.MaxName), varchar("trend", TrendBytes))
+		varchar("child", sql.MaxName), varchar("trend", TrendBytes), timeColumn("ack_time"), varchar("ack", TextBytes))
 	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
 		view, user := s.Host.View(), s.Access.UserOf(c.Session)
 		readable, err := s.readable(ctx, c.Session)
@@ -398,14 +401,22 @@ func (s *Service) showActive(ctx context.Context, c query.Call, _ *sql.Show) (*q
 				active = append(active, start)
 			}
 		})
+		if err != nil {
+			return nil, err
+		}
+		acks, err := s.acksOf(ctx, "", active)
 		slices.SortFunc(active, func(a, b change) int {
 			return cmp.Or(cmp.Compare(b.since, a.since), cmp.Compare(a.alarm, b.alarm), cmp.Compare(a.series, b.series))
 		})
 
 		for _, start := range active {
 			a, _ := view.Alarm(start.alarm)
+			var ackTime, ackText col.Value
+			if last, ok := acks[start.key()]; ok {
+				ackTime, ackText = listedTime(last.since), text(last.reading)
+			}
 			list.AddRow(text(a.Name), text(start.series), text(start.reading), listedTime(start.since),
-				text(a.Table.Database), text(a.Table.Name), text(start.child), text(start.trend))
+				text(a.Table.Database), text(a.Table.Name), text(start.child), text(start.trend), ackTime, ackText)
 		}
 		return list, err
 	})

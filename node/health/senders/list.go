@@ -79,7 +79,7 @@ func (s Sender) stateIn(db meta.Database, u meta.User) string {
 // maySend reports whether u may store rows in at least one table of a database, directly or through a pipe.
 func maySend(u meta.User, database string) bool {
 	return u.Super || slices.ContainsFunc(u.Grants, func(g meta.Grant) bool {
-		return (g.Database == database || g.Database == "") && g.Privileges() != sql.Read
+		return (g.Database == database || g.Database == "") && g.Privileges()&^(sql.Read|sql.Acknowledging) != 0
 	})
 }
 
