@@ -3,12 +3,14 @@ package rest
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/csvformat"
@@ -187,22 +189,16 @@ type csvResponse struct {
 
 // send writes result with its times in zone. It returns an error only if nothing was sent.
 func (c *csvResponse) send(result *query.Result, zone timeZone) error {
-	c.csv.Bytes = []byte(textfile.Mark) // without the byte order mark, Excel assumes the code page of Windows
-	kinds := make([]csvformat.Kind, len(result.Columns))
-	for i := range result.Columns {
-		column := &result.Columns[i].Column
-		kinds[i] = csvformat.KindOf(typeName(column), true)
-		c.csv.Text(column.Name)
-	}
-	c.csv.EndRecord()
-
-	times := timeFormatter{zone: zone, precision: result.Precision}
-	var err error
-	for more := true; more && err == nil; {
-		if err = c.writePage(result, kinds, &times); err == nil {
-			more, err = result.Next(c.request.Context())
+	err := WriteCSV(c.request.Context(), &c.csv, result, zone, func() error {
+		if len(c.csv.Bytes) < chunkBytes {
+			return nil
 		}
-	}
+		if !c.request.ProtoAtLeast(1, 1) {
+			return errNeedsChunks
+		}
+		c.flush()
+		return nil
+	})
 
 	switch {
 	case err != nil && !c.begun:
@@ -219,42 +215,6 @@ func (c *csvResponse) send(result *query.Result, zone timeZone) error {
 	return nil
 }
 
-// writePage writes the rows of the current page.
-func (c *csvResponse) writePage(result *query.Result, kinds []csvformat.Kind, times *timeFormatter) error {
-	var cell []byte
-	for row := range result.Rows {
-		for i, kind := range kinds {
-			cell = c.writeCell(cell[:0], kind, &result.Columns[i], row, times)
-			if len(c.csv.Bytes) < chunkBytes {
-				continue
-			}
-			if !c.request.ProtoAtLeast(1, 1) {
-				return errNeedsChunks
-			}
-			c.flush()
-		}
-		c.csv.EndRecord()
-	}
-	return nil
-}
-
-// writeCell writes one value. It returns scratch, which it may have grown.
-func (c *csvResponse) writeCell(scratch []byte, kind csvformat.Kind, v *col.Values, row int, times *timeFormatter) []byte {
-	if kind == csvformat.Text && v.Type.Storage() == col.StoreBytes && !v.Nulls.Get(row) {
-		c.csv.Text(string(v.Bytes(row)))
-		return scratch
-	}
-
-	// All other values have the digits that they have in JSON.
-	scratch = appendCell(scratch, v, row, times)
-	if value := string(scratch); value == "null" {
-		c.csv.Null()
-	} else {
-		c.csv.Value(kind, strings.Trim(value, `"`))
-	}
-	return scratch
-}
-
 func (c *csvResponse) flush() {
 	if !c.begun {
 		c.begun = true
@@ -264,4 +224,49 @@ func (c *csvResponse) flush() {
 	_, _ = c.out.Write(c.csv.Bytes) // see the field
 	_ = c.out.Flush()
 	c.csv.Bytes = c.csv.Bytes[:0]
+}
+
+// WriteCSV appends a header and all rows of result to w, with the times in zone. It calls afterCell after each value,
+// which may empty w.Bytes, or end the work with an error.
+func WriteCSV(ctx context.Context, w *csvformat.Writer, result *query.Result, zone *time.Location, afterCell func() error) (err error) {
+	w.Bytes = append(w.Bytes, textfile.Mark...) // without the byte order mark, Excel assumes the code page of Windows
+	kinds := make([]csvformat.Kind, len(result.Columns))
+	for i := range result.Columns {
+		column := &result.Columns[i].Column
+		kinds[i] = csvformat.KindOf(typeName(column), true)
+		w.Text(column.Name)
+	}
+	w.EndRecord()
+
+	times := timeFormatter{zone: zone, precision: result.Precision}
+	var cell []byte
+	for more := true; more && err == nil; more, err = result.Next(ctx) {
+		for row := range result.Rows {
+			for i, kind := range kinds {
+				cell = writeCell(w, cell[:0], kind, &result.Columns[i], row, &times)
+				if err := afterCell(); err != nil {
+					return err
+				}
+			}
+			w.EndRecord()
+		}
+	}
+	return err
+}
+
+// writeCell writes one value. It returns scratch, which it may have grown.
+func writeCell(w *csvformat.Writer, scratch []byte, kind csvformat.Kind, v *col.Values, row int, times *timeFormatter) []byte {
+	if kind == csvformat.Text && v.Type.Storage() == col.StoreBytes && !v.Nulls.Get(row) {
+		w.Text(string(v.Bytes(row)))
+		return scratch
+	}
+
+	// All other values have the digits that they have in JSON.
+	scratch = appendCell(scratch, v, row, times)
+	if value := string(scratch); value == "null" {
+		w.Null()
+	} else {
+		w.Value(kind, strings.Trim(value, `"`))
+	}
+	return scratch
 }
