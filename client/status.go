@@ -69,6 +69,7 @@ type SetupStep struct {
 	Command string    `json:"command,omitempty"` // completes the step; empty if it is done
 	Event   string    `json:"event,omitempty"`   // the label of Last, such as "last backup"; empty if the step has no time
 	Last    time.Time `json:"last,omitzero"`     // zero if the event has never occurred
+	Warning bool      `json:"warning,omitempty"` // the step is open, although the site probably believes that it is done
 }
 
 // Machine is a data host or the arbitrator.

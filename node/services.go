@@ -5,8 +5,10 @@ import (
 	"maps"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/delivery"
@@ -76,13 +78,14 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Writer: s.Writer, Attempts: n.attempts, Memory: s.Memory,
 		Now: n.clock.Now, Zone: c.Zone, MaxWait: c.MaxWait, Log: n.log,
 	})
+	leads := func() bool { return n.host.AlertDuty().Leads() }
 	s.Alarms = valuealarm.New(valuealarm.Config{
 		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Writer: s.Writer, Memory: s.Memory,
-		Leads: func() bool { return n.host.AlertDuty().Leads() }, Now: n.clock.Now, Zone: c.Zone, Log: n.log,
+		Leads: leads, Now: n.clock.Now, Zone: c.Zone, Log: n.log,
 	})
 	s.Delivery = delivery.New(delivery.Config{
-		Host: cluster, Alarms: s.Alarms, ConsoleURL: n.url(), Now: n.clock.Now,
-		Targets: func() []string { return n.alerts.ValueTargets() },
+		Host: cluster, Engine: s.Engine, Alarms: s.Alarms, Leads: leads, Targets: n.alertTargets, ConsoleURL: n.url(),
+		WriteCSV: rest.WriteCSV, Now: n.clock.Now, Zone: c.Zone, Log: n.log,
 	})
 	s.Alarms.Outbox = s.Delivery
 	s.Undo = undo.New(undo.Config{Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Backups: s.Backups})
@@ -91,4 +94,10 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 		n.host.Handle(method, h)
 	}
 	n.services = s
+}
+
+// alertTargets returns the targets that this host can use.
+func (n *Node) alertTargets() []notify.Target {
+	targets, _ := n.alerts.Targets() // ALERT_FAILS reports the error
+	return targets
 }

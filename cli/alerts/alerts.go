@@ -29,13 +29,20 @@ type Server interface {
 	Close()
 }
 
+// Rules is the part of a Server that only a cluster has. Package rules documents the methods.
+type Rules interface {
+	ReadRule(c *cli.Context) (notify.Rule, error)
+	CheckRule(ctx context.Context, target notify.Target) error
+	WarnOfGaps(c *cli.Context, added notify.Rule)
+}
+
 // A Tool adapts the command to one program.
 type Tool struct {
 	Flags   []cli.Flag // select the server
 	Open    func(*cli.Context) (Server, error)
 	OnUsage cli.OnUsageErrorFunc
-	// HasValues means that the server has alarms on values, so that a target can be limited to a topic.
-	HasValues bool
+	// RuleFlags are the further flags of add, for a Server that implements Rules.
+	RuleFlags []cli.Flag
 }
 
 const addHelp = `URL is one of these. Put it in quotes.
@@ -58,10 +65,7 @@ func (t Tool) Command() *cli.Command {
 		&cli.StringFlag{Name: "mail-password-file", Usage: "`FILE` whose first line is the password of the mail account"},
 		&cli.StringFlag{Name: "server-ca", Usage: "trust the certificates in `FILE` for this target, instead of the system's CAs"})
 	addCommand.Description = addHelp
-	if t.HasValues {
-		only := &cli.StringFlag{Name: "only", Usage: "send only the alerts of this `KIND`: values (see CREATE ALARM) or cluster"}
-		addCommand.Flags = append(addCommand.Flags, only)
-	}
+	addCommand.Flags = append(addCommand.Flags, t.RuleFlags...)
 	return &cli.Command{
 		Name: "alerts", Usage: "send alerts by mail or to a webhook", HideHelpCommand: true, OnUsageError: t.OnUsage,
 		Subcommands: []*cli.Command{
@@ -97,7 +101,7 @@ func (t Tool) subcommand(name, argument, usage string, run func(*cli.Context, Se
 }
 
 func add(c *cli.Context, server Server) error {
-	target, err := readTarget(c)
+	target, err := readTarget(c, server)
 	if err != nil {
 		return err
 	}
@@ -112,21 +116,40 @@ func add(c *cli.Context, server Server) error {
 			"A local mail relay without encryption needs smtp://HOST:25?to=ADDRESS&tls=off (see --help)")
 	}
 	err = server.Update(c.Context, func(targets []notify.Target) []notify.Target {
+		if i := slices.IndexFunc(targets, named(target.Name())); i >= 0 { // a report that is due stays due
+			target.Rule.Report.AddedAt = targets[i].Rule.Report.AddedAt
+		}
 		return append(slices.DeleteFunc(targets, named(target.Name())), target)
 	})
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(c.App.Writer, "Added %s: %s\n", target.Name(), target)
+
+	if rules, ok := server.(Rules); ok {
+		rules.WarnOfGaps(c, target.Rule)
+	}
+	_, err = fmt.Fprintf(c.App.Writer, "Added %s: %s\n", target.Name(), describe(target))
 	return err
 }
 
 // readTarget returns the target that the arguments of add describe.
-func readTarget(c *cli.Context) (target notify.Target, err error) {
+func readTarget(c *cli.Context, server Server) (target notify.Target, err error) {
 	target = notify.Target{URL: c.Args().First(), Heartbeat: c.Bool("heartbeat"), Only: notify.Topic(c.String("only"))}
+	rules, hasRules := server.(Rules)
+	if hasRules {
+		if target.Rule, err = rules.ReadRule(c); err != nil {
+			return target, err
+		}
+	}
 	if err := target.Check(); err != nil {
 		return target, err
 	}
+	if hasRules {
+		if err := rules.CheckRule(c.Context, target); err != nil {
+			return target, err
+		}
+	}
+
 	if c.IsSet("server-ca") {
 		if target.CA, err = readCertificates(c.String("server-ca")); err != nil {
 			return target, err
@@ -171,13 +194,17 @@ func list(c *cli.Context, server Server) error {
 		fmt.Fprintf(c.App.Writer, "There are no targets. Add one with %s alerts add URL.\n", c.App.Name)
 	}
 	for _, t := range targets {
-		description := t.String()
-		if t.Only != "" {
-			description += " (only " + string(t.Only) + ")"
-		}
-		fmt.Fprintf(c.App.Writer, "%-17s %s\n", t.Name(), description)
+		fmt.Fprintf(c.App.Writer, "%-17s %s\n", t.Name(), describe(t))
 	}
 	return nil
+}
+
+// describe returns a target with its options, and without its secrets.
+func describe(t notify.Target) string {
+	if options := t.Options(); len(options) > 0 {
+		return screen.Printable(t.String() + " (" + strings.Join(options, "; ") + ")")
+	}
+	return t.String()
 }
 
 func remove(c *cli.Context, server Server) error {
@@ -191,6 +218,10 @@ func remove(c *cli.Context, server Server) error {
 	}
 	if !found {
 		return fmt.Errorf("no target has this name: see %s alerts list", c.App.Name)
+	}
+
+	if rules, ok := server.(Rules); ok {
+		rules.WarnOfGaps(c, notify.Rule{})
 	}
 	_, err = fmt.Fprintf(c.App.Writer, "Removed %s.\n", name)
 	return err

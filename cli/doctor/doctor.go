@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // A Level is the severity of a finding. Its value is the exit code that monitoring systems expect.
@@ -186,8 +187,8 @@ func clusterFindings(s *client.Status) (list []Finding) {
 	return list
 }
 
-// checkAlarmRules warns of the alarms on values whose series have rows from the future. An alarm that is partial only
-// because a series lacks a field gets no warning, because a table may well hold different kinds of devices.
+// checkAlarmRules warns of the alarms on values that have no target, or series with rows from the future. An alarm that is
+// partial only because a series lacks a field gets no warning, because a table may well hold different kinds of devices.
 func (h Host) checkAlarmRules(ctx context.Context, s *client.Status) (list []Finding) {
 	if s.Service != "full" { // the statement would wait for a master
 		return nil
@@ -195,6 +196,10 @@ func (h Host) checkAlarmRules(ctx context.Context, s *client.Status) (list []Fin
 	rules, err := h.Query(ctx, "SHOW ALARM RULES")
 	if err != nil {
 		return []Finding{warning("values", "run SHOW ALARM RULES", "cannot list the alarms on values: %v", err)}
+	}
+
+	if unrouted := Unrouted(rules); unrouted != "" {
+		list = append(list, warning("values", "tnode alerts add --alarms NAME URL", "%s", unrouted))
 	}
 
 	future := rules.Index("future_series")
@@ -207,12 +212,33 @@ func (h Host) checkAlarmRules(ctx context.Context, s *client.Status) (list []Fin
 	return list
 }
 
+// maxNamedAlarms limits the alarms in a warning.
+const maxNamedAlarms = 20
+
+// Unrouted returns a warning that names the alarms without a target, or "". rules is the result of SHOW ALARM RULES.
+func Unrouted(rules *client.Rows) string {
+	var names []string
+	targets := rules.Index("targets") // a host of the last release lacks it
+	for row := range rules.Data {
+		if targets >= 0 && rules.Text(row, targets) == "0" {
+			names = append(names, rules.Text(row, rules.Index("alarm")))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "no target gets these alarms on values at once: " + printable.List(names, maxNamedAlarms)
+}
+
 // checklistFindings converts the cluster's checklist into findings.
 func checklistFindings(steps []client.SetupStep) (list []Finding) {
 	for _, step := range steps {
 		f := Finding{Check: step.Name, Description: step.Text, Action: step.Command}
 		if step.Command != "" {
 			f.Level = Todo
+		}
+		if step.Warning {
+			f.Level = Warning
 		}
 		if !step.Last.IsZero() {
 			f.Description += "; " + step.Event + ": " + step.Last.Local().Format("2006-01-02 15:04 MST")

@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/alerts"
-	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/cli/alerts/rules"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -19,13 +19,15 @@ import (
 func alertsCommand() *cli.Command {
 	open := func(c *cli.Context) (alerts.Server, error) {
 		cluster, _, err := dialLocal(c)
-		return clusterAlerts{cluster}, err
+		return clusterAlerts{rules.Cluster{Client: cluster}}, err
 	}
-	return alerts.Tool{Flags: []cli.Flag{localConfigFlag()}, Open: open, OnUsage: usage, HasValues: true}.Command()
+	return alerts.Tool{Flags: []cli.Flag{localConfigFlag()}, Open: open, OnUsage: usage, RuleFlags: rules.Flags()}.Command()
 }
 
 // clusterAlerts implements alerts.Server with the cluster's settings.
-type clusterAlerts struct{ *client.Client }
+type clusterAlerts struct{ rules.Cluster }
+
+var _ alerts.Rules = clusterAlerts{}
 
 func (c clusterAlerts) Targets(ctx context.Context) ([]notify.Target, error) {
 	stored, err := c.Setting(ctx, conf.AlertTargets)

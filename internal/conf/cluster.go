@@ -41,6 +41,7 @@ const (
 	Predecessor      = "predecessor" // the meta.View.SuccessorToken of the cluster that this one was rebuilt from
 	Rebuilding       = "rebuilding"  // set until tnode init --from has finished
 	RecoveryKey      = "recoveryKey" // its public half; see package node/data/rebuild
+	ReportsSent      = "reportsSent" // see package node/delivery
 	SessionSeed      = "sessionSeed" // see meta.View.SessionSeed
 )
 
@@ -84,6 +85,7 @@ var clusterKeys = []ClusterKey{
 	{Name: Predecessor, Access: LocalRoot},
 	{Name: Rebuilding, Access: LocalRoot},
 	{Name: RecoveryKey, Access: Secret},
+	{Name: ReportsSent, Access: LocalRoot},
 	{Name: SessionSeed, Access: LocalRoot},
 }
 

@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -21,8 +22,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
-// libraryTimeout is so long that the context of a session always ends first.
-const libraryTimeout = 2 * networkTimeout
+const (
+	// attachmentTimeout limits the submission of a mail with a file. The largest report needs that long at 300 kbit/s.
+	attachmentTimeout = 3 * time.Minute
+	// libraryTimeout is so long that the context of a session always ends first.
+	libraryTimeout = 2 * attachmentTimeout
+)
 
 // A mailbox holds the parts of an smtp:// or smtps:// URL. It has one recipient, because a rejected
 // recipient would fail the mail for all others.
@@ -107,6 +112,12 @@ func (t Target) sendMail(ctx context.Context, m message) error {
 	msg.Subject(m.Subject)
 	msg.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses out-of-office replies (RFC 3834)
 	msg.SetBodyString(mail.TypeTextPlain, m.String())
+	if m.file != nil {
+		asCSV := mail.WithFileContentType("text/csv; charset=utf-8")
+		if err := msg.AttachReader(m.file.Name, bytes.NewReader(m.file.Content), asCSV); err != nil {
+			return fmt.Errorf("attach the report: %w", err)
+		}
+	}
 	return t.runSession(ctx, msg)
 }
 
@@ -207,7 +218,11 @@ func (t Target) runSession(ctx context.Context, msg *mail.Msg) (err error) {
 		return err
 	}
 	defer release()
-	timeout.Reset(networkTimeout)
+	if len(msg.GetAttachments()) > 0 {
+		timeout.Reset(attachmentTimeout)
+	} else {
+		timeout.Reset(networkTimeout)
+	}
 	if err := session.UpdateDeadline(libraryTimeout); err != nil {
 		return connectionError(err)
 	}

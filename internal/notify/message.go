@@ -21,7 +21,7 @@ const (
 
 // message is one alert. Scripts and webhooks depend on its JSON names.
 type message struct {
-	State       string    `json:"state"` // raised, cleared, ended or test; for an alarm on values also gone, retired or dropped
+	State       string    `json:"state"` // raised, cleared, ended or test, or a ValueAlert.State
 	Code        string    `json:"code"`
 	Object      string    `json:"object"`
 	Level       string    `json:"level"`
@@ -33,7 +33,10 @@ type message struct {
 	From        string    `json:"from"`            // the sending host
 	Cluster     string    `json:"cluster"`         // the cluster's name, or empty
 	Subject     string    `json:"subject"`
-	Past        bool      `json:"past,omitempty"` // see ValueAlert
+	Past        bool      `json:"past,omitempty"`        // see ValueAlert
+	Acknowledge string    `json:"acknowledge,omitempty"` // see ValueAlert
+
+	file *File // only for a mail
 }
 
 func newMessage(changes []alarm.Change, from Duty) message {
@@ -72,7 +75,13 @@ func testMessage(from Duty, description, action string) message {
 
 // short returns m without objects, tags, values and links, for a receiver that has rejected m.
 func (m message) short() message {
-	m.Object, m.Help, m.Trend = "", "", ""
+	m.Object, m.Help, m.Trend, m.Acknowledge, m.file = "", "", "", "", nil
+	if m.State == ReportState {
+		m.Description = "The mail server has rejected the report, for example because of its size or a filter for attachments."
+		m.Action = "ask its administrator to accept the report, and read the view in the console meanwhile"
+		return m.withSubject(m.Code + " (rejected by the mail server)")
+	}
+
 	m.Description = "The details were rejected, for example by a filter. This message does not say which objects it concerns."
 	m.Action = "see what is active on the console's page Alarms"
 	if m.Past {
@@ -124,8 +133,14 @@ func (m message) String() string {
 	}
 
 	switch {
+	case m.State == ReportState:
+		return text + fmt.Sprintf("\nSent by %s.\n", m.From)
+	case m.Trend != "" && m.Acknowledge != "":
+		return text + fmt.Sprintf("\nTrend: %s\nAcknowledge: %s\nSent by %s.\n", m.Trend, m.Acknowledge, m.From)
 	case m.Trend != "":
 		return text + fmt.Sprintf("\nTrend: %s\nSent by %s.\n", m.Trend, m.From)
+	case m.Acknowledge != "": // the link to the chart was too long for a chat
+		text += fmt.Sprintf("Acknowledge: %s\n", m.Acknowledge)
 	case m.Help != "":
 		text += fmt.Sprintf("Help: %s or tnode help %s\n", m.Help, m.Code)
 	case m.State == "raised" && m.Level != valueLevel:

@@ -146,15 +146,20 @@ func (n *Notifier) Notified() (common []alarm.Notified) {
 		}
 		lists[c.target] = *notified
 
-		// The list of a target for values lacks most codes, so it is the last choice.
-		if common == nil || c.target.GetsAlerts() {
-			common = slices.Clone(*notified)
+		// A target for values has only the warnings about its own alarms, so no single list need be complete.
+		if common == nil {
+			common = []alarm.Notified{}
+		}
+		for _, a := range *notified {
+			if !slices.ContainsFunc(common, a.IsSame) {
+				common = append(common, a)
+			}
 		}
 	}
 
 	for target, notified := range lists {
 		common = slices.DeleteFunc(common, func(a alarm.Notified) bool {
-			return target.getsAlarm(a.Code) && !slices.ContainsFunc(notified, a.IsSame)
+			return target.getsAlarm(a.Code, a.Object) && !slices.ContainsFunc(notified, a.IsSame)
 		})
 	}
 	return common

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -30,6 +31,7 @@ type Target struct {
 	CA        string `json:"ca,omitempty"`        // PEM certificates that replace the system's CAs
 	Heartbeat bool   `json:"heartbeat,omitempty"` // the URL gets regular calls instead of alerts
 	Only      Topic  `json:"only,omitempty"`      // empty for all alerts
+	Rule      Rule   `json:"rule,omitzero" level:"8"`
 	// Command is the path of a program, which replaces all other fields. It is never decoded, so that
 	// no request can run a program.
 	Command string `json:"-"`
@@ -80,24 +82,34 @@ func (t Target) parsed() *url.URL {
 }
 
 // GetsAlerts reports whether t receives the cluster's alerts, which a heartbeat URL does not.
-func (t Target) GetsAlerts() bool { return !t.Heartbeat && t.Only != ValueAlerts }
+func (t Target) GetsAlerts() bool { return !t.Heartbeat && t.Only != ValueAlerts && !t.Rule.Selects() }
 
 // getsAlarm reports whether t receives the alerts about an alarm of the cluster. The reader of a target for values relies on
 // the alarms on values, and so must learn that one of them fails.
-func (t Target) getsAlarm(code alarm.Code) bool {
-	return t.GetsAlerts() || t.GetsValueAlerts() && code == alarm.ValueAlarmFailing
+func (t Target) getsAlarm(code alarm.Code, object string) bool {
+	name, _, _ := strings.Cut(strings.TrimPrefix(object, "alarm "), " (") // such as "alarm tank_full (rows from the future)"
+	return t.GetsAlerts() || code == alarm.ValueAlarmFailing && t.GetsAtOnce(name)
 }
 
-// GetsValueAlerts reports whether t receives the alerts of alarms on values.
-func (t Target) GetsValueAlerts() bool { return !t.Heartbeat && t.Only != ClusterAlerts }
+// GetsAtOnce reports whether t receives each start and end of the named alarm on values.
+func (t Target) GetsAtOnce(name string) bool {
+	return t.usesOutbox() && t.Rule.After == 0 && t.Rule.Covers(name)
+}
+
+// usesOutbox reports whether t receives any alerts on values, reminders or reports.
+func (t Target) usesOutbox() bool { return !t.Heartbeat && t.Only != ClusterAlerts }
 
 func (t Target) isMail() bool {
 	scheme := t.parsed().Scheme
 	return scheme == "smtp" || scheme == "smtps"
 }
 
-// Check validates the URL without contacting it.
+// Check validates the options and the URL, without contacting it.
 func (t Target) Check() error {
+	if err := t.Rule.check(t); err != nil {
+		return err
+	}
+
 	switch u := t.parsed(); {
 	case u.Hostname() == "", u.Fragment != "":
 		return errors.New("malformed URL: expected smtp://USER@HOST?to=ADDRESS or https://HOST/PATH; " +
@@ -115,7 +127,8 @@ func (t Target) Check() error {
 	return errors.New("the URL must start with smtp://, smtps://, https:// or http://")
 }
 
-// Name returns a short identifier such as "mail-3fa2c1". It does not depend on the login or the CA.
+// Name returns a short identifier such as "mail-3fa2c1". It does not depend on the login or the CA, but on
+// what the rule selects, so that one address can have several rules.
 func (t Target) Name() string {
 	u := t.parsed()
 	kind, identity := "webhook", u.Host+u.RequestURI()
@@ -127,7 +140,7 @@ func (t Target) Name() string {
 	case t.isMail():
 		kind, identity = "mail", t.String()
 	}
-	hash := sha256.Sum256([]byte(identity))
+	hash := sha256.Sum256([]byte(identity + t.Rule.identity()))
 	return fmt.Sprintf("%s-%x", kind, hash[:3])
 }
 

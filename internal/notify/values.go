@@ -15,37 +15,38 @@ import (
 // This file sends the alerts of alarms on values. They report events, not states, so they wait in a durable
 // Outbox instead of a ledger. The host that sends the cluster's alerts sends these too.
 
-// outboxTimeout bounds a call of the Outbox, which must not hold up the alert about its own unavailability.
-const outboxTimeout = 3 * time.Second
+// OutboxTimeout bounds an access to the stored alerts, which must not hold up the alert about their unavailability.
+const OutboxTimeout = 3 * time.Second
 
-// A ValueAlert reports that some series have raised or ended an alarm on values.
+// A ValueAlert reports that some series have raised or ended an alarm on values, or reminds of them. It may instead be a report.
 type ValueAlert struct {
-	Alarm  string
-	State  string // raised, cleared, gone, retired or dropped
+	Alarm  string // for a report, its view
+	State  string // raised, cleared, gone, retired, dropped, reminder, acknowledged, ended or report
 	Object string // the series
 	Since  time.Time
 	Lines  []string // the events
 	Trend  string   // the URL of their chart
 	Past   bool     // the trips are over, so the alert neither raises nor clears anything
 
+	Acknowledge string // the URL of the page that acknowledges the series; empty unless they are raised
+	File        *File  // the attachment of a report, or nil
+
 	// Confirm removes the alert from its Outbox. It is idempotent.
 	Confirm func(context.Context) error
 }
 
-// An Outbox returns the next alert that is due for the named target, or nil. It skips the alarms in except.
-// It returns the alerts of one alarm in order, each until that is confirmed.
-type Outbox func(ctx context.Context, target string, except []string) (*ValueAlert, error)
-
-// ValueTargets returns the names of the targets that get alerts on values.
-func (n *Notifier) ValueTargets() (names []string) {
-	targets, _ := n.Targets() // Findings reports the error
-	for _, t := range targets {
-		if t.GetsValueAlerts() {
-			names = append(names, t.Name())
-		}
-	}
-	return names
+// A File is a CSV file in UTF-8.
+type File struct {
+	Name    string
+	Content []byte
 }
+
+// ReportState is the State of a report.
+const ReportState = "report"
+
+// An Outbox returns the next alert that is due for the named target, or nil. It skips the alarms in except.
+// It returns the alerts of one alarm in order, each until that is confirmed. It limits its own duration.
+type Outbox func(ctx context.Context, target string, except []string) (*ValueAlert, error)
 
 // valueQueue is the state of a courier for the alerts of its Outbox. Each alarm has its own backoff, so a failed alert
 // holds up only the later ones of its alarm.
@@ -71,7 +72,7 @@ func (q *valueQueue) retryAt(t time.Time) {
 // sendValueAlert sends the next alert of the Outbox, and reports whether there was one.
 func (c *courier) sendValueAlert(ctx context.Context) bool {
 	q := &c.values
-	if c.n.Outbox == nil || !c.target.GetsValueAlerts() || time.Now().Before(q.pausedUntil) || c.hold.isActive() {
+	if c.n.Outbox == nil || !c.target.usesOutbox() || time.Now().Before(q.pausedUntil) || c.hold.isActive() {
 		return false
 	}
 
@@ -105,9 +106,9 @@ func (c *courier) sendValueAlert(ctx context.Context) bool {
 // nextValueAlert first confirms the previous alert. An Outbox that can be read but not written would
 // otherwise have that alert sent every second.
 func (c *courier) nextValueAlert(ctx context.Context) (*ValueAlert, error) {
-	ctx, cancel := context.WithTimeout(ctx, outboxTimeout)
-	defer cancel()
 	if sent := c.values.unconfirmed; sent != nil {
+		ctx, cancel := context.WithTimeout(ctx, OutboxTimeout)
+		defer cancel()
 		if err := sent.Confirm(ctx); err != nil {
 			return nil, err
 		}
@@ -150,6 +151,11 @@ func valueMessage(a *ValueAlert, from Duty) message {
 		From:        from.Self,
 		Cluster:     Sanitize(from.ClusterName),
 		Past:        a.Past,
+		Acknowledge: a.Acknowledge,
+		file:        a.File,
+	}
+	if m.State == ReportState {
+		m.Level = ReportState
 	}
 	return m.withSubject(m.Code + " " + m.Object)
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/valuealarm"
 )
@@ -30,7 +29,7 @@ const (
 	outboxTime = 7 * 24 * time.Hour
 	// maxWaiting is how many alerts of a target are read at once.
 	maxWaiting = 500
-	// activeTimeout bounds the search for the active series. It is less than package notify allows for NextAlert.
+	// activeTimeout bounds the search for the active series. It is less than notify.OutboxTimeout.
 	activeTimeout = 2 * time.Second
 )
 
@@ -94,12 +93,11 @@ type waiting struct {
 
 func (w waiting) isPast() bool { return w.State == past }
 
-// NextAlert implements notify.Outbox.
-func (s *Service) NextAlert(ctx context.Context, target string, except []string) (*notify.ValueAlert, error) {
-	view, now := s.Host.View(), s.Now()
-	if _, exists := view.Database(meta.AlarmDatabase); !exists {
-		return nil, nil
-	}
+// nextQueued returns the next message of a target that consists of rows of the outbox, or nil.
+func (s *Service) nextQueued(ctx context.Context, target string, except []string) (*notify.ValueAlert, error) {
+	ctx, cancel := context.WithTimeout(ctx, notify.OutboxTimeout)
+	defer cancel()
+	now := s.Now()
 
 	var all []waiting
 	unsent := fmt.Sprintf("FROM %s WHERE target = %s AND ts > %d AND sent = false",
@@ -141,10 +139,7 @@ func (s *Service) NextAlert(ctx context.Context, target string, except []string)
 	case len(due) > 1:
 		alert = combine(due, s.readActive(ctx, alert))
 	}
-	alert.Trend = s.ConsoleURL + "/" + alert.Trend
-	if a, ok := view.Alarm(alert.Alarm); ok {
-		alert.Lines = append(alert.Lines, "", string(a.Text))
-	}
+
 	var sent []col.Value
 	for _, w := range due {
 		sent = append(sent, timestamp(w.queuedAt), col.Bool(true))

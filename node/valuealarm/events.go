@@ -109,3 +109,14 @@ func (s *Service) Latest(ctx context.Context, alarms ...string) (events []Event,
 	slices.SortFunc(events, func(a, b Event) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Series, b.Series)) })
 	return events, err
 }
+
+// AwaitsFirstPass reports whether this host has yet to evaluate an alarm, as just after a failover. Its history may then be outdated.
+func (s *Service) AwaitsFirstPass(alarm string) bool {
+	_, exists := s.Host.View().Alarm(alarm)
+	evaluates := exists && s.Leads()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, hasPassed := s.failures[alarm]
+	return evaluates && !hasPassed
+}

@@ -40,7 +40,8 @@ const (
 // declarations has the super tables by name.
 var declarations = map[string]string{
 	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d), "+
-		"trip TIMESTAMP) TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, TextBytes, TrendBytes),
+		"trip TIMESTAMP) TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)",
+		nameBytes, TextBytes, TrendBytes),
 	"outbox": fmt.Sprintf("(ts TIMESTAMP, sent BOOL, urgent BOOL, alarm VARCHAR(%[1]d), state VARCHAR(16), since TIMESTAMP, "+
 		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d), trips BIGINT) "+
 		"TAGS (target VARCHAR(%[1]d))", nameBytes, TextBytes, TrendBytes, linesBytes),

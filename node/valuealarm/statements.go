@@ -66,7 +66,7 @@ func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlar
 	}
 
 	if len(s.Outbox.Recipients(a.Name)) == 0 {
-		warnings = append(warnings, "no target gets the alerts of this alarm: see tnode help data/alarms")
+		warnings = append(warnings, "no target gets the alerts of alarm "+a.Name+" at once: see tnode help data/alarms")
 	}
 	if len(warnings) > 0 {
 		ended = withWarning(ended, strings.Join(warnings, "; "))
@@ -332,7 +332,8 @@ func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*qu
 	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("status", 16), varchar("error", reasonBytes),
 		varchar("sql", sql.MaxAlarmBytes), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
 		varchar("limits", 2*sql.MaxAlarmBytes), timeColumn("create_time"),
-		countColumn("partial_series"), varchar("limit_terms", maxTermsBytes), countColumn("future_series"))
+		countColumn("partial_series"), varchar("limit_terms", maxTermsBytes), countColumn("future_series"),
+		countColumn("targets"))
 	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
 		alarms, err := s.readable(ctx, c.Session)
 		if err != nil || len(alarms) == 0 {
@@ -358,7 +359,8 @@ func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*qu
 			}
 			list.AddRow(text(name), text(status), text(cmp.Or(failures[name], spots[name].Reason)), text(string(a.Text)),
 				text(a.Table.Database), text(a.Table.Name), text(limits), listedTime(instantOf(a.Created)),
-				bigint(int64(spots[name].Series)), text(terms), bigint(int64(spots[name].Future)))
+				bigint(int64(spots[name].Series)), text(terms), bigint(int64(spots[name].Future)),
+				bigint(int64(len(s.Outbox.Recipients(name)))))
 		}
 		return list, nil
 	})

@@ -9,8 +9,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
+	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -18,8 +20,7 @@ import (
 
 const reportsGuide = "guides/data/reports.md"
 
-// reportingHost runs commands as they would run on a data host. Its tnode finds the host's configuration,
-// and its mail appends to the file mailbox.
+// reportingHost runs commands as they would run on a data host. Its tnode finds the host's configuration.
 type reportingHost struct {
 	*testhost.Cluster
 	dir string
@@ -27,10 +28,9 @@ type reportingHost struct {
 
 func startReportingHost(t *testing.T, zone string) reportingHost {
 	h := reportingHost{testhost.Start(t, "timezone "+zone), t.TempDir()}
-	h.install(t, "mail", "#!/bin/sh\ncat >> mailbox\n")
 	h.install(t, "tnode", fmt.Sprintf(`#!/bin/sh
 verb=$1; shift
-if [ "$verb" = lease ]; then verb="lease $1"; shift; fi
+if [ "$verb" = alerts ]; then verb="alerts $1"; shift; fi
 exec %s $verb -c %s "$@"
 `, programs.Path("tnode"), h.Hosts[0].Conf))
 	return h
@@ -107,19 +107,19 @@ func TestReportsGuide(t *testing.T) {
 		}
 	})
 
-	// Two hosts start the report at once. An earlier run has failed to send it.
 	t.Run("daily report", func(t *testing.T) {
-		const section = "#send-a-daily-report-once"
 		h.Exec("INSERT INTO water.inlet2 VALUES (TODAY() - 1d, 2000) (TODAY(), 4400) water.town VALUES (TODAY() - 1d, 20000) (TODAY(), 22000)")
-		h.Exec("INSERT INTO water.village USING water.meters TAGS ('out', 1) VALUES (TODAY() - 12h, 500)")
-		h.install(t, "daily-report", docs.Blocks(t, reportsGuide+section, "sh")[0])
-		timer := strings.TrimSpace(strings.Replace(timerCommand(t, section), "/usr/local/bin/", "./", 1))
-		checkCommand(t, h.shell(t, "mkdir mailbox; if "+timer+"; then exit 1; fi; rmdir mailbox"), 0)
-		got := checkCommand(t, h.shell(t, timer+" & other=$!; "+timer+"; wait $other; cat mailbox"), 0)
+		berlin, err := time.LoadLocation("Europe/Berlin")
+		vtest.Must(t, err)
+
+		// A report for the current minute is due at once, and one for the next soon.
+		mail, at := mailserver.Start(t, "plain"), time.Now().Add(20*time.Second).In(berlin).Format("15:04")
+		local := strings.NewReplacer("06:15", at, "plant@mail.example.com?", mail.Addr+"?tls=off&")
+		checkCommand(t, h.shell(t, local.Replace(docs.Blocks(t, reportsGuide+"#send-a-daily-report-once", "sh")[0])), 0)
+		programs.Await(t, "the report arrives", func() bool { return mail.Count(`filename="water.yesterday-`) == 1 })
 		midnightHasPassed := h.Int("SELECT COUNT(*) FROM water.inlet2 WHERE ts = TODAY()") == 0
-		want := regexp.MustCompile(`^day,loss\n[-\d]+ 00:00:00,200\n\nmeter,incomplete_after\nvillage,[-\d :]+\n$`)
-		if !midnightHasPassed && !want.MatchString(got) {
-			t.Errorf("got the mails %q, want one with a loss of 200 and a late meter", got)
+		if !midnightHasPassed && mail.Count("Rows: 1.") != 1 {
+			t.Errorf("got the mails %q, want one with yesterday's row", mail.Messages())
 		}
 	})
 

@@ -69,8 +69,8 @@ func alertFields(t *testing.T) (names []string) {
 	return names
 }
 
-// sendLateTrip runs the notifier of both programs until the test ends. Only the late report of an alarm on values
-// has every field, and a real host would need minutes to make one.
+// sendLateTrip runs the notifier of both programs until the test ends. Its alert on values has every field,
+// which no single alert of a real host has.
 func sendLateTrip(t *testing.T, targets ...notify.Target) {
 	var sent sync.Map // by the name of the target
 	n := &notify.Notifier{
@@ -88,7 +88,9 @@ func sendLateTrip(t *testing.T, targets ...notify.Target) {
 				sent.Store(target, true)
 				return nil
 			}
-			return &notify.ValueAlert{Alarm: "tank_full", State: "raised", Since: time.Now(), Trend: "http://a/", Past: true, Confirm: confirm}, nil
+			return &notify.ValueAlert{
+				Alarm: "tank_full", State: "raised", Since: time.Now(), Trend: "http://a/", Acknowledge: "http://a/", Past: true, Confirm: confirm,
+			}, nil
 		},
 	}
 

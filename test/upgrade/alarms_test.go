@@ -6,8 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // upgradeAlarms checks that active alarms stay active, and that only a new backlog adds to the history.
@@ -45,6 +48,12 @@ func upgradeAlarms(t *testing.T, before, now string) {
 
 	c.upgrade(c.Arbitrator, now)
 	c.upgrade(b, now)
+
+	// The host of the last release would misread these.
+	testhost.CheckRejected(t, programs.Dial(t, b), "ACK ALARM high", errcode.Conflict, "must be upgraded")
+	_, out := programs.Run(t, "", "tnode", "alerts", "add", "-c", b.Conf, "--after", "15m", "smtp://127.0.0.1:1?to=boss@example.com")
+	expect.Equal(t, strings.Contains(out, "must be upgraded"), true, out)
+
 	c.upgrade(a, now)
 	c.awaitLevel(level.Newest)
 	awaitReplay()
@@ -63,4 +72,7 @@ func upgradeAlarms(t *testing.T, before, now string) {
 	c.awaitHealthy()
 	awaitReplay()
 	awaitHistory(withBacklog)
+
+	c.must("ACK ALARM high")
+	expect.Equal(t, strings.Join(programs.Column(t, c.must("SHOW VALUE ALARMS"), "ack"), ";"), ";ACK ALARM by root")
 }

@@ -97,7 +97,7 @@ func PlainUsers(all []meta.User) (users []backup.User) {
 var unsavedSettings = []string{
 	"arbitrator", conf.EnrolKey, conf.CertificateNames, // in State.Host
 	conf.BackupSeries, conf.SessionSeed, // in backup.Rebuild
-	conf.AlertsTested, conf.Invitation, conf.Rebuilding,
+	conf.AlertsTested, conf.Invitation, conf.Rebuilding, conf.ReportsSent,
 }
 
 func stateOf(v *meta.View, host invite.Offer) State {

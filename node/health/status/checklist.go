@@ -65,6 +65,10 @@ func (s Setup) alerts() client.SetupStep {
 	switch {
 	case !slices.ContainsFunc(s.Targets, notify.Target.GetsAlerts):
 		step.Text, step.Command = "no alerts are sent", "tnode alerts add 'smtp://USER@HOST?to=ADDRESS'"
+		if slices.ContainsFunc(s.Targets, func(t notify.Target) bool { return t.Rule.Selects() }) {
+			step.Text = "no target gets the alarms about the cluster; one with --alarms, --after or --report does not"
+			step.Warning = true
+		}
 	case s.isRaised(alarm.AlertFails):
 		step.Text, step.Command = "a machine cannot send alerts", test
 	case s.Arbitrator == peer.AlertingNoTarget:

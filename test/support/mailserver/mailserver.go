@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"net"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -15,6 +14,8 @@ import (
 
 	"github.com/emersion/go-sasl"
 	"github.com/emersion/go-smtp"
+
+	"github.com/tarbitrator/tarbitrator/internal/network"
 )
 
 // Password is the password of every account. It needs escaping in a URL.
@@ -38,7 +39,7 @@ func (s *Server) SetFilter(filter func(message string) *smtp.SMTPError) {
 }
 
 // Start runs a server until the test ends. mode is "starttls", "tls", or "plain" for a relay without
-// TLS and login.
+// TLS and login. Only the last works on the simulated network of package bubble.
 func Start(t *testing.T, mode string) *Server {
 	t.Helper()
 	return StartAt(t, mode, "127.0.0.1")
@@ -47,14 +48,20 @@ func Start(t *testing.T, mode string) *Server {
 // StartAt is like Start, but listens at another IP address, which the certificate does not cover.
 func StartAt(t *testing.T, mode, ip string) *Server {
 	t.Helper()
-	web := httptest.NewTLSServer(nil) // supplies a certificate for 127.0.0.1
-	web.Close()
-	config := &tls.Config{Certificates: web.TLS.Certificates, MinVersion: tls.VersionTLS12}
-	l, err := net.Listen("tcp", ip+":0")
+	l, err := network.Listen("tcp", ip+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Addr: l.Addr().String(), CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
+	s := &Server{Addr: l.Addr().String()}
+
+	var config *tls.Config
+	if mode != "plain" {
+		web := httptest.NewTLSServer(nil) // supplies a certificate for 127.0.0.1
+		web.Close()
+		config = &tls.Config{Certificates: web.TLS.Certificates, MinVersion: tls.VersionTLS12}
+		s.CA = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))
+	}
+
 	server := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) {
 		return &session{server: s, allowed: mode == "plain"}, nil
 	}))
