@@ -3,9 +3,12 @@ package console
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/go-rod/rod/lib/input"
 
 	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -159,4 +162,46 @@ func TestChangeActiveLimit(t *testing.T) {
 	p.capture("alarms-phone")
 	events := programs.Query(t, c.Client, "SELECT CONCAT(series, ' ', state) AS e FROM alarm_log.history WHERE alarm = 'tank_full' ORDER BY series, ts")
 	expect.Equal(t, strings.Join(programs.Column(t, events, "e"), "; "), "tank=north raised; tank=south raised; tank=south cleared")
+}
+
+// The shift follows the link of a mail on a phone.
+func TestAcknowledge(t *testing.T) {
+	t.Parallel()
+	const password, comment = "a long password", `<b>it's</b> \ "shut"`
+	c := startWith(t, "CREATE DATABASE plant", "CREATE USER shift PASS '"+password+"'", "GRANT READ ON plant.* TO shift")
+	writeLines(t, c, "plant", "stores,store=a temp=9\nstores,store=b temp=9\nstores,store=c temp=9")
+	programs.Query(t, c.Client, "CREATE ALARM cold_store ON plant.stores WHEN temp > 6")
+	acknowledged := func() string {
+		rows := programs.Query(t, c.Client, "SELECT series FROM alarm_log.history WHERE state = 'acknowledged' ORDER BY series")
+		return strings.Join(slices.Compact(programs.Column(t, rows, "series")), " ")
+	}
+
+	p := open(t, c.Hosts[0].HTTP)
+	p.MustSetViewport(375, 700, 1, false)
+	p.load(c.Hosts[0].HTTP + "/#alarms")
+	p.logIn("shift", password)
+	p.expect(".alarm-active", "store=c")
+	p.click("Acknowledge: cold_store store=b")
+	p.expect("dialog", "Acknowledge cold_store?", "store=b")
+	p.expectFocus("[name=comment]")
+	p.MustInsertText(comment)
+	p.click("Acknowledge it")
+	p.expect("dialog", "has no ACK on plant.stores")
+	expect.Equal(t, acknowledged(), "")
+
+	programs.Query(t, c.Client, "GRANT ACK ON plant.* TO shift")
+	p.click("Acknowledge it")
+	p.expect("dialog", "Acknowledged 1 series.")
+	p.capture("acknowledge-dialog")
+	p.click("Close")
+	p.expect(".alarm-active", "ACK ALARM by shift: "+comment)
+	p.capture("acknowledge-list")
+	expect.Equal(t, acknowledged(), "store=b")
+
+	p.click("Acknowledge: cold_store store=a")
+	p.expectFocus("[name=comment]")
+	p.Keyboard.MustType(input.Tab, input.Space)
+	p.click("Acknowledge it")
+	p.expect("dialog", "Acknowledged 3 series.")
+	expect.Equal(t, acknowledged(), "store=a store=b store=c")
 }

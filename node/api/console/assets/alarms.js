@@ -1,6 +1,7 @@
 // This module presents the alarms on values: their number, the overview's card, and the marks on the page of values.
 // alarmpage.js lists all of them, and trends/limits.js draws and sets them.
 
+import { acknowledgement } from './acknowledge.js';
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
@@ -75,9 +76,10 @@ export function activeTable(active, limit) {
   return table(['Alarm', 'Series', 'Values when raised', 'Since'], byRule.flat().slice(0, limit).map(row));
 }
 
-const row = ({ alarm, series, reading, since, view }) => [
-  badge('bad', alarm),
-  html('a', { href: viewHash({ ...view, range: { last: '6h' }, live: true }) }, series),
-  reading,
-  format.time(since),
+// The button is in the first column, which a phone shows without scrolling.
+const row = (active) => [
+  [badge(active.ack ? 'warn' : 'bad', active.alarm), acknowledgement(active)],
+  html('a', { href: viewHash({ ...active.view, range: { last: '6h' }, live: true }) }, active.series),
+  active.reading,
+  format.time(active.since),
 ];
