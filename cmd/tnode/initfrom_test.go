@@ -112,8 +112,11 @@ func TestRebuildPair(t *testing.T) {
 	}
 	local := testhost.DialSocket(t, a)
 	session, key, dir := mqttClientID(t, a, "pumps"), newRecoveryKey(t, a), filepath.Join(t.TempDir(), "b")
-	const targets = `[{"url":"http://127.0.0.1:1/hook-Secret"}]`
+	const targets = `[{"url":"http://127.0.0.1:1/hook-Secret","rule":{"alarms":"f*","after":900000000000}}]`
 	vtest.Must(t, local.SetSetting(t.Context(), conf.AlertTargets, targets))
+	programs.AwaitCell(t, local, "SHOW VALUE ALARMS", "reading", "v=2.5")
+	programs.Query(t, local, "ACK ALARM fast COMMENT 'seen'")
+	programs.Query(t, local, "GRANT ACK ON plant.pumps TO display")
 	grants := fmt.Sprint(programs.Query(t, local, "SHOW GRANTS").Data)
 	programs.Query(t, local, "ALTER CLUSTER PRIMARY SITE 'west'") // last, because it moves the masters
 	mustRunTnode(t, "backup", "-c", a.Conf, dir)
@@ -183,6 +186,7 @@ func TestRebuildPair(t *testing.T) {
 	programs.AwaitCell(t, local, "SHOW STREAMS", "stream_name", "hourly")
 	programs.AwaitCell(t, local, "SHOW ALARM RULES", "create_time", "2026-01-0")
 	programs.AwaitCell(t, local, "SHOW VALUE ALARMS", "reading", "v=2.5")
+	programs.AwaitCell(t, local, "SHOW VALUE ALARMS", "ack", "by root: seen")
 	checkData(t, local, "SHOW GRANTS", grants)
 	for user, password := range map[string]string{"root": "root-Secret-1", "chief": "first-Secret-1", "display": displayPassword} {
 		config := client.DefaultConfig()
