@@ -138,7 +138,7 @@ type failoverTracker struct {
 func (m *Machine) recordLeaderEnd(g *group, lead id.Replica, role raft.StateType) {
 	if g.leader != 0 && lead != g.leader {
 		u := g.conf.members[g.leader].UUID
-		p := previousLeader{leader: u, term: g.term, heardAt: m.peer(u).heardAt, cause: m.endCause(g, u)}
+		p := previousLeader{leader: u, term: g.term, heardAt: m.lastContact(u), cause: m.endCause(g, u)}
 		if u == m.self {
 			p.heardAt = m.now
 		}
@@ -147,6 +147,17 @@ func (m *Machine) recordLeaderEnd(g *group, lead id.Replica, role raft.StateType
 	if role != raft.StateFollower && g.election.previous.campaignAt == 0 {
 		g.election.previous.campaignAt = m.now
 	}
+}
+
+// lastContact returns when host u was last known to run. The messages that this process reads just after a pause
+// may have waited throughout it, so they count as sent when the pause began.
+func (m *Machine) lastContact(u id.UUID) time.Duration {
+	heardAt := m.peer(u).heardAt
+	length, end := m.latestPause()
+	if length > 0 && heardAt <= end+m.conf.FailoverAfter {
+		return min(heardAt, end-length)
+	}
+	return heardAt
 }
 
 // endCause infers why u is no longer the leader of g.
@@ -303,20 +314,28 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 		return CauseDiskHung, m.now - m.disk.writes[0].since
 	}
 
-	// A pause slightly shorter than the failover timeout is enough to cause an election,
-	// because the heartbeat interval and the network latency add to it.
-	tracker := &m.failovers
-	minPause := m.conf.FailoverAfter - 2*m.conf.Tick
-	if pause := m.now - tracker.tickedAt; pause >= minPause { // just resumed, no tick yet
-		return CauseFrozen, pause
-	}
-	if tracker.lastPause >= minPause && m.now-tracker.pauseEnd <= 2*election {
-		return CauseFrozen, tracker.lastPause
+	if length, end := m.latestPause(); length > 0 && m.now-end <= 2*election {
+		return CauseFrozen, length
 	}
 	return CausePartitioned, 0
 }
 
 // ---- both ----
+
+// latestPause returns the last pause of this process, or zero if it was too short to cause an election.
+func (m *Machine) latestPause() (length, end time.Duration) {
+	// A pause slightly shorter than the failover timeout is enough, because the heartbeat interval
+	// and the network latency add to it.
+	minPause := m.conf.FailoverAfter - 2*m.conf.Tick
+	tracker := &m.failovers
+	if pause := m.now - tracker.tickedAt; pause >= minPause { // just resumed, no tick yet
+		return pause, m.now
+	}
+	if tracker.lastPause >= minPause {
+		return tracker.lastPause, tracker.pauseEnd
+	}
+	return 0, 0
+}
 
 // reportLeaderChanges runs every tick. It detects process pauses from gaps between ticks and emits
 // the FailedOver and Deposed effects that are due.

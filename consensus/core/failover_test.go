@@ -46,3 +46,16 @@ func TestExitIsTheCauseWheneverItIsNoticed(t *testing.T) {
 		}
 	}
 }
+
+// The standby is paused, and the master dies. The standby reads the master's last message only when it resumes.
+func TestOutageIncludesThePauseOfTheStandby(t *testing.T) {
+	const pause = 8 * time.Second
+	cl, a, b := newPair(t)
+	cl.offline["a"] = true
+	cl.now += pause
+	cl.perform(b, b.m.Step(cl.now, []Event{Received{From: a.uuid, Role: peer.Member}}))
+	cl.run(2 * time.Second)
+	if got := b.m.failovers.recent[0].Detection; got < pause || got > pause+time.Second {
+		t.Errorf("the detection took %v, want a little more than %v", got, pause)
+	}
+}
