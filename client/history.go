@@ -15,7 +15,11 @@ type History struct {
 	Times     []int64         `json:"times"`
 	Series    []HistorySeries `json:"series"`    // by metric, then by dnode
 	Alarms    []PastAlarm     `json:"alarms"`    // those that were raised at some time of the span, newest first
-	Failovers []Failover      `json:"failovers"` // all rows of SHOW FAILOVERS, newest first
+	Failovers []Failover      `json:"failovers"` // the rows of SHOW FAILOVERS whose outage touches the span, newest first
+	// AlarmsSince and FailoversSince are set if the span begins before the oldest record of a full list.
+	// Earlier records may have been dropped.
+	AlarmsSince    time.Time `json:"alarms_since,omitzero"`
+	FailoversSince time.Time `json:"failovers_since,omitzero"`
 }
 
 // HistorySeries is one metric of one data host. It has an element for each of History.Times, which is

@@ -164,7 +164,7 @@ type Task struct {
 	Since       time.Time `json:"since,omitzero"`    // zero if the task has just started
 }
 
-// Failover is a change of master.
+// Failover is a change of master, or a blackout after which the master was the same.
 //
 // Unstable: it may change in any release.
 type Failover struct {
@@ -174,7 +174,7 @@ type Failover struct {
 	Cause string    `json:"cause"`
 	Info  string    `json:"info"`
 	// LastContact is when the previous master was last known to be healthy, by the same clock as At. It is zero
-	// if that is unknown, as after a stop of all hosts. Of the durations, only VoteMilliseconds is then set.
+	// if that is unknown. Of the durations, only VoteMilliseconds is then set.
 	LastContact time.Time `json:"last_contact,omitzero"`
 	// Milliseconds is the time from LastContact to the takeover.
 	Milliseconds int64 `json:"ms"`

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/health/history"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
@@ -76,7 +78,14 @@ func (n *Node) dataHosts() (self id.Host, others map[id.Host]id.UUID) {
 // queryHistory returns the response to GET /api/v1/history.
 func (n *Node) queryHistory(user string, span time.Duration, end time.Time) client.History {
 	h := n.history.Query(span, end)
-	h.Failovers = status.FailoverRows(n.host.Failovers())
+	all := status.FailoverRows(n.host.Failovers())
+	if len(all) == meta.MaxFailovers && all[len(all)-1].At.After(h.From) {
+		h.FailoversSince = all[len(all)-1].At
+	}
+	h.Failovers = slices.DeleteFunc(all, func(f client.Failover) bool {
+		return f.At.Before(h.From) || cmp.Or(f.LastContact, f.At).After(h.To)
+	})
+
 	status.RestrictPastAlarms(h.Alarms, n.host.View(), user)
 	return h
 }

@@ -273,7 +273,7 @@ func (p *page) printFailovers(list []client.Failover) {
 	rows := [][]string{{"recent master changes", "", "after", ""}}
 	for _, f := range list {
 		after := "-"
-		if f.From != "" && f.From != f.To {
+		if !f.LastContact.IsZero() {
 			after = fmt.Sprintf("%d ms", f.Milliseconds)
 		}
 		rows = append(rows, []string{

@@ -70,7 +70,10 @@ func TestScreen(t *testing.T) {
 				s.Databases[i].Mode = "async"
 			}
 			s.Failovers = []client.Failover{
-				{At: at.Add(-12 * time.Second), From: "dnode 2", To: "dnode 1", Cause: "killed", Milliseconds: 131},
+				{
+					At: at.Add(-12 * time.Second), From: "dnode 2", To: "dnode 1", Cause: "killed",
+					LastContact: at.Add(-12131 * time.Millisecond), Milliseconds: 131,
+				},
 				{At: at.Add(-50 * time.Hour), To: "dnode 2", Cause: "unknown", Milliseconds: 4},
 			}
 			s.Alarms = []client.Alarm{

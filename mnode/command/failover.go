@@ -8,9 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds the command that maintains View.Failovers, the history of leader changes that
-// operators see. The history has one record per Failover.Name (the first group that changed its
-// leader, and its new term), and drops the oldest when it is full.
+// This file holds the commands that maintain View.Failovers and View.Blackouts, the history of outages that
+// operators see. It has one record per Failover.Name (the first group that changed its leader, and its
+// new term) and one per Blackout.From. Each list drops the oldest when it is full.
 
 // NoteFailover records a leader change or updates its record.
 type NoteFailover struct{ Failover meta.Failover }
@@ -42,4 +42,16 @@ func checkFailover(f meta.Failover) error {
 			f.Name.Term, f.Name.Group, f.To, len(f.Ended))
 	}
 	return nil
+}
+
+// NoteBlackout records a blackout or corrects its end. One without an end is removed, because its clock was wrong.
+type NoteBlackout struct{ Blackout meta.Blackout }
+
+func (c NoteBlackout) apply(v *meta.View, _ time.Time) meta.Result {
+	v.Blackouts = slices.DeleteFunc(v.Blackouts, func(b meta.Blackout) bool { return b.From.Equal(c.Blackout.From) })
+	if !c.Blackout.Until.IsZero() {
+		v.Blackouts = append(v.Blackouts, c.Blackout)
+	}
+	v.Blackouts = v.Blackouts[max(0, len(v.Blackouts)-meta.MaxFailovers):]
+	return meta.Result{}
 }

@@ -127,8 +127,10 @@ func TestListsAreBounded(t *testing.T) {
 	v, run := newCluster()
 	for i := range meta.MaxSources + 1 {
 		run(NoteFailover{meta.Failover{Name: consensus.Leadership{Group: 1, Term: id.Term(i + 1)}, To: 1}})
+		run(NoteBlackout{meta.Blackout{From: t0.Add(time.Duration(i)), Until: t0.Add(time.Hour)}})
 		run(AddSources{Database: "d", Clusters: []id.Cluster{id.Cluster(i)}})
 	}
+	expect.Equal(t, len(v.Blackouts), meta.MaxFailovers)
 	expect.Equal(t, v.Failovers[0].Name.Term, meta.MaxSources+2-meta.MaxFailovers)
 	expect.Equal(t, len(v.Databases[0].Sources), meta.MaxSources)
 

@@ -38,7 +38,7 @@ type Failover struct {
 	OldLeaderReported bool `json:"Told"`
 }
 
-// MaxFailovers bounds View.Failovers. It covers years of normal operation plus a long outage.
+// MaxFailovers bounds View.Failovers and View.Blackouts. It covers years of normal operation plus a long outage.
 const MaxFailovers = 100
 
 // FailoverIndex returns the index of the record with this name in list, or -1.

@@ -1,12 +1,15 @@
 package host
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
@@ -135,12 +138,22 @@ func (h *Host) noMaster(now time.Time) bool {
 // isStale reports whether this host rejects directory u as stale.
 func (h *Host) isStale(u id.UUID) bool { return h.cfg.Stale != nil && h.cfg.Stale(u) != nil }
 
-// Failovers returns the known leader changes, newest first. It does not block, and the caller
+// Failovers returns the known leader changes and blackouts, newest first. It does not block, and the caller
 // owns the slice.
-func (h *Host) Failovers() []meta.Failover {
-	list := slices.Clone(h.View().Failovers)
-	slices.Reverse(list)
-	return list
+func (h *Host) Failovers() []meta.FailoverRow { return h.View().FailoverRows() }
+
+// NoteBlackout adds a blackout that this host has ended to the history, or corrects its end. A zero until removes it.
+// It does nothing if the history agrees already, or while a host has a version without that history.
+func (h *Host) NoteBlackout(ctx context.Context, from, until time.Time) error {
+	view := h.View()
+	var recorded time.Time
+	if i := slices.IndexFunc(view.Blackouts, func(b meta.Blackout) bool { return b.From.Equal(from) }); i >= 0 {
+		recorded = view.Blackouts[i].Until
+	}
+	if until.Sub(recorded).Abs() < time.Second || !view.Level.Has(level.Eighth) {
+		return nil
+	}
+	return h.Exec(ctx, command.NoteBlackout{Blackout: meta.Blackout{From: from.UTC(), Until: until.UTC(), Master: h.Dnode()}})
 }
 
 // URLs returns the client URL of each data host. It is empty for a host without a report.

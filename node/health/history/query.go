@@ -62,7 +62,7 @@ func (s *store) query(now moment, from, to time.Time) client.History {
 		h.Times = append(h.Times, c.at.UnixMilli())
 	}
 	h.Series = seriesOf(columns)
-	h.Alarms = s.alarmsBetween(now, from, to)
+	h.Alarms, h.AlarmsSince = s.alarmsBetween(now, from, to)
 	return h
 }
 
@@ -154,7 +154,8 @@ func seriesOf(columns []column) []client.HistorySeries {
 }
 
 // alarmsBetween returns the alarms that were raised at some time between from and to, newest first.
-func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm {
+// completeSince is set if the store is full, and its oldest alarm began after from.
+func (s *store) alarmsBetween(now moment, from, to time.Time) (_ []client.PastAlarm, completeSince time.Time) {
 	dates := newCalendar(now)
 	lastSample := s.lastSamples()
 	for tier := range s.points {
@@ -164,7 +165,7 @@ func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm
 	}
 
 	list := []client.PastAlarm{}
-	for _, x := range slices.Backward(s.alarms.records) {
+	for i, x := range slices.Backward(s.alarms.records) {
 		a := x.value
 		since, ok := dates.date(a.since)
 		state, until := "cleared", since.Add(a.lasted)
@@ -177,6 +178,9 @@ func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm
 			state, until = "interrupted", since.Add(max(0, last.since(a.since)))
 		}
 
+		if ok && i == 0 && len(s.alarms.records) >= alarmCapacity && since.After(from) {
+			completeSince = since
+		}
 		if ok && !since.After(to) && !until.Before(from) {
 			list = append(list, client.PastAlarm{
 				Code: a.code, Level: alarm.Code(a.code).Level().String(), Object: a.object, Description: a.description,
@@ -186,5 +190,5 @@ func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm
 	}
 
 	slices.SortStableFunc(list, func(a, b client.PastAlarm) int { return b.Since.Compare(a.Since) })
-	return list
+	return list, completeSince
 }

@@ -181,14 +181,14 @@ func RestrictPastAlarms(alarms []client.PastAlarm, v *meta.View, user string) {
 var publicObject = regexp.MustCompile(`^(cluster|metadata|(spare )?arbitrator|dnode \d+|vgroup \d+( on dnode \d+)?)$`)
 
 // FailoverRows converts leader changes for the status and the history.
-func FailoverRows(all []meta.Failover) []client.Failover {
+func FailoverRows(all []meta.FailoverRow) []client.Failover {
 	list := []client.Failover{}
 	for _, f := range all {
 		lastContact, detection, firstWrite := f.Times()
 		c := client.Failover{
 			At:                     f.At,
 			To:                     DnodeName(f.To),
-			Cause:                  f.Cause.String(),
+			Cause:                  f.CauseName(),
 			Info:                   f.Info(),
 			LastContact:            lastContact,
 			DetectionMilliseconds:  detection.Milliseconds(),

@@ -43,8 +43,9 @@ func TestSummary(t *testing.T) {
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", Description: "some are away", Action: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
 	built := o.Summary(state, client.Status{EndPoint: "a:6030", At: at, Started: at})
-	built.Failovers = FailoverRows([]meta.Failover{{
-		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
+	built.Failovers = FailoverRows([]meta.FailoverRow{{
+		Name: consensus.Leadership{Group: 1, Term: 2},
+		At:   at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
 		LastContact: at.Add(-130 * time.Millisecond),
 	}})
 	got, err := json.MarshalIndent(built, "", " ")

@@ -86,7 +86,7 @@ func (l *Lister) showMnodes() *route.Part {
 
 // roleTime returns when m last became the mnode's master or ceased to be, according to failovers,
 // which are ordered newest first. If neither has happened, it returns when m was created.
-func roleTime(m status.MnodeRow, failovers []meta.Failover) time.Time {
+func roleTime(m status.MnodeRow, failovers []meta.FailoverRow) time.Time {
 	isMnode := func(l consensus.Leadership) bool { return l.Group == id.Mnode }
 	for _, f := range failovers {
 		involved := f.From == m.ID || f.To == m.ID
@@ -273,7 +273,7 @@ func (l *Lister) showAlarms(s access.Session) *route.Part {
 	return t
 }
 
-// showFailovers lists the changes of master, the newest first.
+// showFailovers lists the changes of master and the blackouts, the newest first.
 func (l *Lister) showFailovers() *route.Part {
 	t := route.NewPart(column("time", col.TypeTimestamp), column("from_dnode", col.TypeSmallInt), column("to_dnode", col.TypeSmallInt),
 		varchar("cause", 16), column("vgId", col.TypeInt), column("groups", col.TypeInt), column("last_contact", col.TypeTimestamp),
@@ -285,7 +285,7 @@ func (l *Lister) showFailovers() *route.Part {
 		if !lastContact.IsZero() {
 			detectionMs = integer(detection.Milliseconds())
 		}
-		t.AddRow(timeOrNull(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
+		t.AddRow(timeOrNull(f.At), idOrNull(f.From), idOrNull(f.To), text(f.CauseName()), integer(int64(f.Name.Group)),
 			integer(int64(f.Groups)), timeOrNull(lastContact), detectionMs, integer(f.Vote.Milliseconds()),
 			firstWrite(write), modeOrNull(f.Mode), text(f.Info()))
 	}

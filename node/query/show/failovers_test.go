@@ -17,7 +17,9 @@ type failoverCluster struct {
 	meta.Failover
 }
 
-func (c failoverCluster) Failovers() []meta.Failover { return []meta.Failover{c.Failover} }
+func (c failoverCluster) Failovers() []meta.FailoverRow {
+	return []meta.FailoverRow{{Failover: c.Failover}}
+}
 
 // TestFailoverColumns checks that SHOW FAILOVERS puts each time in the right column.
 func TestFailoverColumns(t *testing.T) {
@@ -77,7 +79,12 @@ type mnodeCluster struct {
 	history []meta.Failover
 }
 
-func (c mnodeCluster) Failovers() []meta.Failover { return c.history }
+func (c mnodeCluster) Failovers() (rows []meta.FailoverRow) {
+	for _, f := range c.history {
+		rows = append(rows, meta.FailoverRow{Failover: f})
+	}
+	return rows
+}
 
 func (c mnodeCluster) Overview() status.Overview {
 	return status.Overview{Mnodes: []status.MnodeRow{c.mnode}}

@@ -39,8 +39,8 @@ type Cluster interface {
 	Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error)
 	// Overview returns the last known state of the cluster without blocking.
 	Overview() status.Overview
-	// Failovers returns the leader changes, newest first, without blocking.
-	Failovers() []meta.Failover
+	// Failovers returns the leader changes and blackouts, newest first, without blocking.
+	Failovers() []meta.FailoverRow
 	// BalancePlan returns the moves that the mnode leader has planned.
 	BalancePlan(ctx context.Context) ([]plan.BalanceRow, error)
 	// Alarms returns the active alarms, most urgent first, without blocking.

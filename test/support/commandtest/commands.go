@@ -168,5 +168,6 @@ func pipeCommands() []command.Command {
 		command.ImportDrops{Dropped: []meta.DroppedUser{{Name: "copy", Identity: Start.UnixNano()}}},
 		command.AcceptDatabase{Database: "demo", Created: Start, Pipe: 9},
 		command.SucceedDnode{Stale: id.UUID{2}, Successor: id.UUID{0x22}},
+		command.NoteBlackout{Blackout: meta.Blackout{From: Start.Add(-time.Minute), Until: Start, Master: 1}},
 	}
 }
