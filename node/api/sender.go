@@ -103,8 +103,6 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 
 	key := session.Sender(database)
 	switch status := statusOf(err); {
-	case session.User == "" && status == http.StatusUnauthorized: // some clients wait for the challenge
-		s.table.LockedOut("", key.Address, err.Error())
 	case !authenticated && !s.table.Knows(key): // a stranger must not raise an alarm or fill the list
 		s.table.UnknownFailed(key, err.Error())
 	case errors.Is(err, errNoDatabase):
@@ -145,7 +143,7 @@ func (s *Senders) recordHandshake(conn *clientConn, err error) {
 	remote := conn.RemoteAddr().String()
 	plain, isHTTP := errors.AsType[*plainHTTPError](err)
 	if !isHTTP || s.server.config.Certificates.source.clientCA != "" { // no login without a client certificate
-		s.table.LockedOut("", hostOf(remote), "TLS handshake failed: "+err.Error())
+		s.table.HandshakeFailed(hostOf(remote), "TLS handshake failed: "+err.Error())
 		return
 	}
 	r := plain.request.WithContext(context.WithValue(context.Background(), connKey{}, conn))

@@ -249,7 +249,7 @@ func TestTLSMistakesAreListed(t *testing.T) {
 	check("http://app:guess@"+addr+"/write?db=d", ": "+plainHTTPText) // a new collector with two mistakes
 	check("http://app:right@"+addr+"/prometheus/v1/remote_write/d", "d: "+plainHTTPText)
 	table.Stored(senders.Key{Account: "app", Address: "127.0.0.1", Database: "d"}, 1)
-	check("https://"+addr, "d: TLS handshake failed")
+	check("https://"+addr, "d: "+plainHTTPText) // one failed handshake may be a browser's
 
 	// Only a write counts against the database that this address has written.
 	rejected := func() (n int64) {

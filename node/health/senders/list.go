@@ -48,9 +48,9 @@ func (t *Table) List(ctx context.Context, account string) []Sender {
 		merged[s.Key] = s
 	}
 
-	list := slices.SortedFunc(maps.Values(merged), func(a, b Sender) int {
+	list := mergePartialRows(slices.SortedFunc(maps.Values(merged), func(a, b Sender) int {
 		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Address, b.Address), cmp.Compare(a.Database, b.Database))
-	})
+	}))
 	view := t.config.View()
 	for i, s := range list {
 		db, _ := view.Database(s.Database)
@@ -58,6 +58,39 @@ func (t *Table) List(ctx context.Context, account string) []Sender {
 		list[i].State = cmp.Or(s.State, s.stateIn(db, user))
 	}
 	return list
+}
+
+// mergePartialRows gives each collector one row. It merges each row that lacks a part of its key into the first row that completes it.
+func mergePartialRows(list []Sender) []Sender {
+	var kept []Sender
+	for i, s := range list {
+		later := list[i+1:] // an empty part of a key sorts first
+		j := -1
+		if s.Address == "" || s.Database == "" {
+			j = slices.IndexFunc(later, func(other Sender) bool { return other.completes(s) })
+		}
+		if j < 0 {
+			kept = append(kept, s)
+			continue
+		}
+
+		whole := &later[j]
+		whole.add(s)
+		whole.Database, whole.State = cmp.Or(whole.Database, s.Database), cmp.Or(whole.State, s.State)
+	}
+	return kept
+}
+
+// completes reports whether s is evidently the same collector as partial.
+func (s Sender) completes(partial Sender) bool {
+	switch {
+	case s.Account != partial.Account:
+		return false
+	case partial.Address == "": // the account has never written, and s shows why
+		return s.WriteAge == status.Never && (s.Database == "" || s.Database == partial.Database)
+	}
+	// A failed login names no database. Rows have been stored since, as after the password was corrected.
+	return s.Address == partial.Address && s.WriteAge < partial.FailureAge
 }
 
 // stateIn returns the State of a sender with the account u to db. Each of the two is zero if it does not exist.

@@ -96,8 +96,8 @@ type entry struct {
 	reason   string
 
 	// The current series of refusals. A pause of status.ArrivalWindow ends it.
-	refusals     int
-	firstRefusal time.Time
+	refusals                  int
+	firstRefusal, lastRefusal time.Time
 }
 
 // totals is the state of one database.
@@ -216,9 +216,6 @@ func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, 
 	defer t.mu.Unlock()
 	now := time.Now()
 	e := t.touchLocked(k, now)
-	if now.Sub(e.failed) > status.ArrivalWindow {
-		e.refusals = 0
-	}
 	e.rejected += samples
 	e.failed, e.reason = now, reason
 	if discards(e, now) {
@@ -247,10 +244,11 @@ func (t *Table) visibleDatabase(k Key) string {
 
 // addRefusal counts a refusal, and reports whether the sender evidently does not react to them.
 func (e *entry) addRefusal(now time.Time) bool {
-	if e.refusals == 0 {
-		e.firstRefusal = now
+	if e.refusals == 0 || now.Sub(e.lastRefusal) > status.ArrivalWindow {
+		e.refusals, e.firstRefusal = 0, now
 	}
 	e.refusals++
+	e.lastRefusal = now
 	return e.refusals >= minRefusals && now.Sub(e.firstRefusal) >= minRefusalTime
 }
 

@@ -289,13 +289,13 @@ func TestWhichLockoutsRaiseAlarm(t *testing.T) {
 		want             bool
 		listed           int
 	}{
-		"handshakes":        {"", feeder.Address, 0, true, 1},
+		"no account":        {"", feeder.Address, 0, false, 1},
 		"logins":            {"feeder", feeder.Address, 0, true, 1},
 		"a port scanner":    {"", "10.6.6.6", 0, false, 1},
 		"a guessed account": {"feeder", "10.6.6.6", 0, false, 2},
 		"a person":          {"root", "10.6.6.6", 0, false, 1},
 		"another account":   {"grafana", feeder.Address, 0, false, 1},
-		"another program":   {"", feeder.Address, 1, false, 1},
+		"another program":   {"feeder", feeder.Address, 1, false, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a, _ := newPair(t)
@@ -310,6 +310,59 @@ func TestWhichLockoutsRaiseAlarm(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWhichAnonymousClientsAreBlamedOnSender(t *testing.T) {
+	handshake := func(a *Table) { a.HandshakeFailed(feeder.Address, "reason") }
+	for name, c := range map[string]struct {
+		fail  func(*Table)
+		times int
+		rows  int64
+		want  bool
+	}{
+		"an ended login":            {func(a *Table) { a.LockedOut("", feeder.Address, "reason") }, 20, 0, false},
+		"a few handshakes":          {handshake, minRefusals - 1, 0, false},
+		"handshakes, and no rows":   {handshake, minRefusals, 0, true},
+		"handshakes while it works": {handshake, 20, 1, false},
+		"a port scanner":            {func(a *Table) { a.HandshakeFailed("10.6.6.6", "reason") }, 20, 0, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, _ := newPair(t)
+			a.Stored(feeder, 1)
+			for range c.times {
+				c.fail(a)
+				time.Sleep(5 * time.Second)
+				a.Stored(feeder, c.rows)
+			}
+			list, hasAlarm := a.localList("root"), a.Arrivals()["d"].DiscardAge != status.Never
+			if hasAlarm != c.want || len(list) != 1 || (list[0].Reason != "") != c.want {
+				t.Errorf("%s: alarm %t, senders %+v", name, hasAlarm, list)
+			}
+		})
+	}
+}
+
+// A new collector is awaited, tries a wrong password on one host, and then writes through the other.
+func TestCollectorHasOneRow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		a.config.View().Databases[0].MaxSilence = time.Minute
+		a.expire()
+		time.Sleep(time.Hour)
+		check := func(host *Table, state string) {
+			t.Helper()
+			time.Sleep(time.Second)
+			list := host.List(t.Context(), "root")
+			if len(list) != 1 || list[0].Key != feeder || list[0].State != state || list[0].Reason != "wrong password" {
+				t.Errorf("got %+v, want one row that is %s", list, state)
+			}
+		}
+
+		a.LockedOut(feeder.Account, feeder.Address, "wrong password")
+		check(a, StateSilent)
+		b.Stored(feeder, 1)
+		check(b, StateActive)
+	})
 }
 
 func TestFailedLoginsOfUnknownSenders(t *testing.T) {
@@ -418,7 +471,7 @@ func TestLockedOutPipeDiscardsNothing(t *testing.T) {
 		view.Users = slices.Insert(view.Users, 1, meta.User{Name: pipe.Account, Grants: []meta.Grant{{Database: "d", Replicate: true}}})
 		a.Stored(pipe, 1)
 		for range 20 {
-			a.LockedOut("", pipe.Address, "bad certificate")
+			a.HandshakeFailed(pipe.Address, "bad certificate")
 			time.Sleep(5 * time.Second)
 		}
 
