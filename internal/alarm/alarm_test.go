@@ -176,3 +176,45 @@ func TestSecondOutageHasItsOwnStart(t *testing.T) {
 		t.Errorf("got %v, want one alarm since second 20", got)
 	}
 }
+
+// Each letter of a script is the remedy that one check finds, and "." is a check without the finding.
+// In the result, "?" is unsettledAction, "-" is absentAction, and "." means that no alarm is raised.
+func TestRemedyIsShownOnlyWhileItIsTrue(t *testing.T) {
+	for script, want := range map[string]string{
+		"aaaaaaa.":         ".....aa.",
+		"aaaaaammmbb.":     ".....a?????.",
+		"aaaaaammmmmmm":    ".....a?????mm",
+		"aaammmmmmm":       ".....???mm",
+		"aaaaaa.a.a.a...a": ".....a.a.a.a---a",
+	} {
+		var b Board
+		got := ""
+		for second, action := range script {
+			var found []Finding
+			if action != '.' {
+				found = []Finding{{Code: NoFailover, Object: "cluster", Action: string(action)}}
+			}
+			b.Step(time.Unix(int64(second), 0), found)
+
+			shown := "."
+			for _, a := range b.Raised() {
+				shown = strings.NewReplacer(unsettledAction, "?", absentAction, "-").Replace(a.Action)
+			}
+			got += shown
+		}
+		if got != want {
+			t.Errorf("%s: got %s, want %s", script, got, want)
+		}
+	}
+}
+
+// A host that resumes has only old reports of the others, so its first check finds a fault.
+func TestOwnPauseRaisesNoAlarm(t *testing.T) {
+	var b Board
+	found := []Finding{{Code: NoFailover, Object: "cluster"}}
+	b.Step(time.Unix(0, 0), found)
+	b.Step(time.Unix(1, 0), nil)
+	if changes := b.Step(time.Unix(21, 0), found); len(changes) > 0 {
+		t.Errorf("got %v after a pause, want no alarm", changes)
+	}
+}

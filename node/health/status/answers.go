@@ -202,7 +202,7 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 	case mode == consensus.ModeSync && oldest == "":
 	case trend.Remaining > 0:
 		return warning("catching_up", "Catching up", estimate+oldest)
-	case trend.Known:
+	case trend.Known && !trend.IsOffline:
 		return warning("not_gaining", "A copy is missing", "a replica is behind and not gaining"+oldest)
 	default:
 		return warning("catching_up", "Catching up", "a replica is catching up"+oldest)

@@ -116,7 +116,7 @@ func TestHealth(t *testing.T) {
 		{"a new vgroup is not in the reports yet", func(p *pairState) { p.unreported(time.Second) }, "", ""},
 		{"an old vgroup is not in the reports", func(p *pairState) { p.unreported(time.Minute) }, "", alarm.NoMaster},
 		{"a vgroup from the future is not in the reports", func(p *pairState) { p.unreported(-time.Hour) }, "", alarm.NoMaster},
-		{"b gains", func(p *pairState) { p.lags(); p.trend = Trend{true, 90 * time.Second} }, "dnode 2", alarm.Async},
+		{"b gains", func(p *pairState) { p.lags(); p.trend = Trend{Known: true, Remaining: 90 * time.Second} }, "dnode 2", alarm.Async},
 		{"b does not apply", func(p *pairState) { p.b.Groups[1].Behind = true }, "dnode 2", alarm.NoFailover},
 		{"large frames are lost under load", func(p *pairState) {
 			p.lags()
@@ -227,11 +227,11 @@ func TestCatchUp(t *testing.T) {
 		entriesPerS, bytesPerS, snapshotPerS int // the change of the remaining work
 		want                                 Trend
 	}{
-		{"gains", -10, 0, 0, Trend{true, 80 * time.Second}},
-		{"receives large entries while small ones are added", 10, -25, 0, Trend{true, 20 * time.Second}},
+		{"gains", -10, 0, 0, Trend{Known: true, Remaining: 80 * time.Second}},
+		{"receives large entries while small ones are added", 10, -25, 0, Trend{Known: true, Remaining: 20 * time.Second}},
 		{"stands still", 0, 0, 0, Trend{Known: true}},
 		{"falls behind", 10, 0, 0, Trend{Known: true}},
-		{"receives a snapshot while the log grows", 10, 0, -20, Trend{true, 30 * time.Second}},
+		{"receives a snapshot while the log grows", 10, 0, -20, Trend{Known: true, Remaining: 30 * time.Second}},
 	} {
 		var catchUp CatchUp
 		var got Trend
@@ -244,6 +244,29 @@ func TestCatchUp(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+// A replica that has just returned has had no time to gain.
+func TestTrendBeginsWhenReplicaReturns(t *testing.T) {
+	const returnsAt = 20
+	var catchUp CatchUp
+	for second := range returnsAt + 10 {
+		g := GroupRow{OneCopyAge: time.Minute, Lag: id.Index(1 + second), Members: []MemberRow{{Role: consensus.RoleOffline}}}
+		if second >= returnsAt {
+			g.Members[0].Role = consensus.RoleUnsynced
+		}
+		got := catchUp.Step(time.Unix(int64(second), 0), Overview{Groups: []GroupRow{g}})
+		if want := second >= returnsAt+8; second >= returnsAt && got.Known != want {
+			t.Errorf("%d s after the return, the trend is %+v", second-returnsAt, got)
+		}
+
+		// The status combines the trend of the last check with newer reports.
+		returned := healthy()
+		returned.Groups[0].Mode = consensus.ModeSyncRecover
+		if answer := returned.dataSafety(nil, got, nil); second < returnsAt && answer.Cause != "catching_up" {
+			t.Errorf("with the trend of the absence, the answer is %+v", answer)
 		}
 	}
 }

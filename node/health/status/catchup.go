@@ -14,6 +14,7 @@ const trendWindow = 10 * time.Second
 // value is ready to use. It is not safe for concurrent use.
 type CatchUp struct {
 	samples []lagSample // of the last trendWindow, oldest first
+	offline int         // the number of offline replicas at the last sample
 }
 
 // lagSample is the work that the followers had left at one time.
@@ -28,6 +29,8 @@ type lagSample struct {
 type Trend struct {
 	Known     bool
 	Remaining time.Duration // until they have caught up at the current rate; zero if they are not gaining
+	// IsOffline means that a replica was offline. If it has returned since, Known says nothing about it.
+	IsOffline bool
 }
 
 // Seconds returns Remaining in seconds, or +Inf if the followers are not gaining.
@@ -41,7 +44,13 @@ func (t Trend) Seconds() float64 {
 // Step records the current lag. It should be called about once a second.
 func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 	last := lagSample{at: now}
+	offline := 0
 	for _, g := range o.allGroups() {
+		for _, m := range g.Members {
+			if m.Role == consensus.RoleOffline {
+				offline++
+			}
+		}
 		if g.OneCopyAge > 0 {
 			last.entries += uint64(g.Lag)
 			last.entryBytes += g.OneCopyBytes
@@ -55,9 +64,11 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 	// The start of a snapshot changes the unit of the work, and adds to it.
 	n := len(c.samples)
 	snapshotBegan := n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes
-	if caughtUp || snapshotBegan {
+	hasReturned := offline < c.offline // the growth of the lag during an absence says nothing about the gain
+	if caughtUp || snapshotBegan || hasReturned {
 		c.samples = nil
 	}
+	c.offline = offline
 	c.samples = append(c.samples, last)
 	for now.Sub(c.samples[0].at) > trendWindow {
 		c.samples = c.samples[1:]
@@ -78,7 +89,7 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 		before, left = first.entryBytes, last.entryBytes
 	}
 	if left >= before { // on a slow link, the first acknowledgement takes seconds
-		return Trend{Known: elapsed >= trendWindow*3/4}
+		return Trend{Known: elapsed >= trendWindow*3/4, IsOffline: offline > 0}
 	}
 
 	const longest = 365 * 24 * time.Hour // avoids an overflow
