@@ -67,8 +67,14 @@ function summary(rules, active) {
 }
 
 /** Returns a warning for each of the first rules that may miss a wrong value. */
-export const ruleNotices = (rules) => rules.filter((rule) => rule.status !== 'ready').slice(0, maxShownAlarms).map((rule) =>
-  notice('warn', html('b', null, rule.alarm), rule.error ? ` is ${rule.status}: ${rule.error}` : ' is not being evaluated yet.'));
+export function ruleNotices(rules) {
+  const unready = rules.filter((rule) => rule.status !== 'ready');
+  return [
+    unready.slice(0, maxShownAlarms).map((rule) =>
+      notice('warn', html('b', null, rule.alarm), rule.error ? ` is ${rule.status}: ${rule.error}` : ' is not being evaluated yet.')),
+    unready.length > maxShownAlarms && notice('warn', `${unready.length - maxShownAlarms} more rules are not ready. See SHOW ALARM RULES.`),
+  ];
+}
 
 /** Returns a table of up to limit active alarms. The rules with the fewest come first, so that a flood of one hides no other. */
 export function activeTable(active, limit) {
