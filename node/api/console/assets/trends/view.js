@@ -32,13 +32,22 @@ const latestTime = Date.UTC(2262, 0); // nanosecond timestamps end in April of t
 const nightStartHour = 18;
 const nightEndHour = 8;
 
-const hourAround = (time) => ({ time: time - (time % hour), end: time - (time % hour) + hour });
+// The host's windows of hours follow UTC. In a zone such as Asia/Kolkata, a local hour begins some minutes after those.
+const hourOffsetMinutes = ((new Date().getTimezoneOffset() % 60) + 60) % 60;
+const hourSQL = hourOffsetMinutes === 0 ? '1h' : `1h, ${hourOffsetMinutes}m`;
+
+function hourAround(time) {
+  const offset = hourOffsetMinutes * minute;
+  const start = Math.floor((time - offset) / hour) * hour + offset;
+  return { time: start, end: start + hour };
+}
+
 const dayAround = (time) => ({ time: new Date(time).setHours(0, 0, 0, 0), end: new Date(time).setHours(24, 0, 0, 0) });
 
 /** The ways to show a counter, by their parameter. With a period, it gets a bar for each; around returns the bar of a time. */
 export const counters = new Map([
   ['rate', { label: 'per second' }],
-  ['hourly', { label: 'per hour', period: { ms: hour, sql: '1h', around: hourAround } }],
+  ['hourly', { label: 'per hour', period: { ms: hour, sql: hourSQL, around: hourAround } }],
   ['daily', { label: 'per day', period: { ms: day, sql: '1d', around: dayAround } }],
 ]);
 
