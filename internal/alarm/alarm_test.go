@@ -185,6 +185,7 @@ func TestRemedyIsShownOnlyWhileItIsTrue(t *testing.T) {
 		"aaaaaammmbb.":     ".....a?????.",
 		"aaaaaammmmmmm":    ".....a?????mm",
 		"aaammmmmmm":       ".....???mm",
+		"amamamamamamam":   ".....??????mam",
 		"aaaaaa.a.a.a...a": ".....a.a.a.a---a",
 	} {
 		var b Board
