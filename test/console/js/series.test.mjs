@@ -39,3 +39,16 @@ test('rows with one time are reported', () => {
   assert.equal(chart({}, [[1, 5], [1, 6]]).hasDuplicates, true);
   assert.equal(chart({}, [[1, 5], [2, 6]]).hasDuplicates, false);
 });
+
+test('an integer that names a device splits the lines', () => {
+  const labelsOf = (isTag, rows) => seriesOf([
+    { name: 'ts', type: 'TIMESTAMP', index: 0, isTime: true },
+    { name: 'v', type: 'INT', index: 1, isNumber: true },
+    { name: 'n', type: 'INT', index: 2, isNumber: true, isTag },
+  ], rows.map(([second, ...rest]) => [new Date(1000 * second).toISOString(), ...rest]), 12).series.map(({ label }) => label.trim());
+
+  assert.deepEqual(labelsOf(true, [[1, 5, 1], [2, 6, 2]]), ['n=1 v', 'n=2 v'], 'a tag');
+  assert.deepEqual(labelsOf(false, [[1, 5, 1], [1, 6, 2], [2, 7, 1], [2, 8, 2]]), ['n=1 v', 'n=2 v'], 'a tag with an alias');
+  assert.deepEqual(labelsOf(false, [[1, 5, 1], [2, 6, 1], [3, 7, 2], [4, 8, 2]]), ['v', 'n'], 'a field');
+  assert.deepEqual(labelsOf(false, [[1, 5, 1], [1, 6, 2], [2, 7, 3], [2, 8, 4]]), ['v', 'n'], 'a field of two devices');
+});

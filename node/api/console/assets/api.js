@@ -2,6 +2,7 @@
 // localStorage, which all tabs share, and sent in a header, so other sites cannot use it. The password is not kept.
 
 import { zone } from './format.js';
+import { parseResult } from './json.js';
 
 const maxResponseBytes = 16e6;
 const defaultTimeoutMs = 15000;
@@ -127,7 +128,7 @@ async function send(path, authorization, { method, body, keepalive, signal = Abo
     response = await fetch(path, { method, body, keepalive, signal, headers, cache: 'no-store' });
     const text = await readText(response);
     if (!response.headers.get('Content-Type')?.includes('json')) throw new RequestError(response.status, text.trim());
-    result = JSON.parse(quoteLargeIntegers(text));
+    result = path === sqlPath ? parseResult(text) : JSON.parse(text);
   } catch (error) {
     throw error instanceof RequestError ? error : new RequestError(0, `${location.host} did not send a complete response.`);
   }
@@ -148,11 +149,4 @@ async function readText(response) {
   }
   await reader.cancel();
   throw new RequestError(response.status, `The result exceeds ${maxResponseBytes / 1e6} MB. Add a LIMIT, or use tnode export.`);
-}
-
-/** Turns long integers in JSON into strings, because JavaScript would round those above 2^53. */
-function quoteLargeIntegers(json) {
-  if (!/[,[]-?\d{16}/.test(json)) return json;
-  const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-  return json.replace(stringOrNumber, (token) => (/^-?\d{16,}$/.test(token) ? `"${token}"` : token));
 }

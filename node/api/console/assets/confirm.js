@@ -3,13 +3,10 @@
 import * as api from './api.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
+import { deletePrefix, goesToTrash } from './statements.js';
 import { note, notice } from './widgets.js';
 
 const countTimeoutMs = 15000;
-
-// One white space character or one comment. Each text can match in only one way.
-const blank = String.raw`(?:\s|--[^\r\n]*[\r\n]|/\*(?:[^*]|\*(?!/))*\*/)`;
-const deletePrefix = new RegExp(String.raw`^${blank}*delete${blank}+from\b`, 'i');
 
 /** Returns the question. It calls onRun or onRefuse with the answer. signal cancels the count. */
 export function confirmation(statement, signal, onRun, onRefuse) {
@@ -22,10 +19,15 @@ export function confirmation(statement, signal, onRun, onRefuse) {
       runButton.disabled = false;
     });
   }
+
+  const canUndo = goesToTrash(statement);
+  const warning = canUndo
+    ? 'This statement may delete data, also in clusters that replicate from this one:'
+    : 'This statement may remove data or a definition permanently, and a pipe may replicate that:';
   return [
-    notice('warn', html('p', null, 'This statement may delete data, also in clusters that replicate from this one:'), html('code', null, statement), count),
+    notice('warn', html('p', null, warning), html('code', null, statement), count),
     html('div.row', null, html('button', { onclick: onRefuse }, 'Do not run it'), runButton,
-      note('The ', html('a', { href: '#trash' }, 'trash'), ' lists what can be undone.')),
+      canUndo ? note('The ', html('a', { href: '#trash' }, 'trash'), ' lists what can be undone.') : note('What it removes cannot be restored here.')),
   ];
 }
 

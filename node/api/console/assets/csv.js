@@ -1,5 +1,7 @@
 // This module writes the REST response to a statement as a CSV file (RFC 4180) that a spreadsheet opens correctly.
 
+import { asText } from './json.js';
+
 /** @typedef {{column_meta: [name: string, type: string, ...rest: unknown[]][], data: unknown[][]}} Result */
 
 // Without it, Excel reads the file in the code page of the system.
@@ -32,7 +34,7 @@ export function csvFile({ column_meta: columns, data }, locale) {
 
   /** @param {unknown} value */
   function textField(value) {
-    const plain = typeof value === 'object' ? JSON.stringify(value) : String(value);
+    const plain = asText(value);
     const text = plain.replace(formula, "'").replace(innerFormula, (start) => (start === delimiter ? start : `${start}'`));
     if (text !== plain) guarded++;
     return `"${text.replaceAll('"', '""')}"`;

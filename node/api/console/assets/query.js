@@ -55,7 +55,7 @@ export function queryPage(root, signal) {
     const start = performance.now();
     try {
       const result = await api.execute(statement, lifetime.signal);
-      output.replaceChildren(resultView(result, performance.now() - start, lifetime.signal, trendsHash));
+      output.replaceChildren(resultView(statement, result, performance.now() - start, lifetime.signal, trendsHash));
     } catch (error) {
       output.replaceChildren(notice('bad', lifetime.signal.aborted ? 'Cancelled.' : error.message,
         error.unanswered && ' If the statement makes a change, check whether it took effect.'));

@@ -1,10 +1,13 @@
 // This module presents the REST response to a statement as a table, a time chart or a CSV file.
 
+import { query } from './api.js';
 import { Chart } from './chart.js';
 import { download } from './csv.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
-import { asText, seriesOf } from './series.js';
+import { asText } from './json.js';
+import { seriesOf } from './series.js';
+import { tablesRead } from './statements.js';
 import uPlot from './uplot/uPlot.esm.js';
 import { note, notice, numeric, table } from './widgets.js';
 
@@ -15,6 +18,13 @@ const columnsOf = (result) => result.column_meta.map(([name, type], index) => ({
   name, index, type, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
 }));
 
+/** Returns the names of the tags of the tables that a statement reads. A result does not say which columns are tags. */
+async function tagsRead(statement) {
+  const describe = (table) => query(`DESCRIBE ${table}`).catch(() => []); // seriesOf then infers the tags from the rows
+  const described = await Promise.all(tablesRead(statement).map(describe));
+  return described.flat().filter((c) => c.note === 'TAG').map((c) => c.field);
+}
+
 /** Returns the notice for data from a host without a master. The time has a date unless it is today's. */
 export function notLive(until) {
   const today = format.time(Date.now()).split(' ')[0];
@@ -23,10 +33,10 @@ export function notLive(until) {
 }
 
 /**
- * Returns the view of a result. Its chart is released when signal is aborted. If the rows are just a sample of
+ * Returns the view of a statement's result. Its chart is released when signal is aborted. If the rows are just a sample of
  * a table, trendsHash is the link to its trends, which takes the place of the chart.
  */
-export function resultView(result, elapsedMs, signal, trendsHash) {
+export function resultView(statement, result, elapsedMs, signal, trendsHash) {
   const columns = columnsOf(result);
   const rows = result.data;
   const time = columns.find((c) => c.isTime);
@@ -36,11 +46,17 @@ export function resultView(result, elapsedMs, signal, trendsHash) {
   const guardNote = html('p.muted', { role: 'status' });
   const tableButton = html('button', { onclick: () => show(false) }, 'Table');
   const chartButton = html('button', { onclick: () => show(true), disabled: !chartable, title: 'Needs a timestamp and a number' }, 'Chart');
-  function show(asChart) {
+  async function show(asChart) {
     tableButton.setAttribute('aria-pressed', !asChart);
     chartButton.setAttribute('aria-pressed', asChart);
-    if (asChart) showChart(content, chart, columns, rows);
-    else showTable(content, columns, rows);
+    if (!asChart) {
+      showTable(content, columns, rows);
+      return;
+    }
+
+    const tags = await tagsRead(statement);
+    const isStillWanted = chartButton.ariaPressed === 'true' && !signal.aborted;
+    if (isStillWanted) showChart(content, chart, columns.map((c) => ({ ...c, isTag: tags.includes(c.name) })), rows);
   }
   show(false);
   return html('div.stack', null,
