@@ -1,5 +1,6 @@
 // This module draws time charts with uPlot. Series differ in their dash pattern as well as their colour.
 
+import { connectKeys, connectLegend, keyHelp } from './chartkeys.js';
 import { html } from './dom.js';
 import * as format from './format.js';
 import uPlot from './uplot/uPlot.esm.js';
@@ -13,6 +14,20 @@ const exact = new Intl.NumberFormat('en', { maximumSignificantDigits: 15 });
 /** Returns the width in pixels that the labels of the vertical axis need. */
 const axisWidth = (_plot, labels) => 16 + 8 * Math.max(5, ...(labels ?? []).map((label) => label.length));
 
+/** Returns the width in pixels of a label of the time axis, which grows with its precision. */
+function timeLabelWidth(_plot, _axis, from, to, pixels) {
+  const msPerPixel = (to - from) / pixels;
+  if (msPerPixel < 20) return 95;
+  return msPerPixel < 700 ? 62 : 46;
+}
+
+// Each row has the smallest distance of ticks, their format, and a second line for the first tick of a year, month or day.
+const timeTicks = [
+  [28 * 864e5, '{MMM}', '\n{YYYY}', null, null, null, null, null, 1],
+  [864e5, '{MMM} {D}', '\n{YYYY}', null, null, null, null, null, 1],
+  ...[[6e4, '{HH}:{mm}'], [1e3, '{HH}:{mm}:{ss}'], [1, '{HH}:{mm}:{ss}.{fff}']].map((row) => [...row, '\n{MMM} {D}', null, '\n{MMM} {D}', null, null, null, 1]),
+];
+
 /** Returns the indexes of the values between two gaps, which no line reaches. */
 const isolated = ({ data }, column) => [...data[column].keys()].filter((i) => data[column][i - 1] === null && (data[column][i + 1] ?? null) === null);
 
@@ -20,7 +35,7 @@ const themeColour = (name) => () => getComputedStyle(document.documentElement).g
 
 /** A chart that follows the width of its element and the theme, until signal is aborted. */
 export class Chart {
-  #container = html('div');
+  #container = html('div.chart', { tabindex: 0, role: 'application', 'aria-label': `Chart. ${keyHelp}`, 'data-keys': keyHelp });
   element = html('div', null, this.#container); // the style sheets hide an empty element, which then has no width to draw in
   #options;
   #plot;
@@ -37,6 +52,7 @@ export class Chart {
     const resize = () => this.element.isConnected && this.#plot?.setSize({ width: this.element.clientWidth, height: this.#plot.height });
     const observer = new ResizeObserver(() => requestAnimationFrame(resize)); // an observer must not resize its own element
     observer.observe(this.element);
+    connectKeys(this.#container, () => this.#plot);
     addEventListener('themechange', () => this.#plot?.redraw(), { signal });
     signal.addEventListener('abort', () => {
       observer.disconnect();
@@ -61,6 +77,7 @@ export class Chart {
     this.#labels = labels;
     this.#plot?.destroy();
     this.#plot = new uPlot(this.#options.adapt(this.#configuration(series)), data, this.#container);
+    connectLegend(this.#plot);
   }
 
   #configuration(series) {
@@ -83,7 +100,7 @@ export class Chart {
       legend: { markers: { width: 3, dash: (_plot, column) => legendDashes[(column - 1) % dashes.length] } },
       scales: { y: fromZero ? { range: (_plot, _min, max) => [0, max * 1.15 || 1] } : {} },
       axes: [
-        { ...axis, size: 30, space: 85, values: [[864e5, '{YYYY}-{MM}-{DD}'], [6e4, '{HH}:{mm}'], [1e3, '{HH}:{mm}:{ss}'], [1, '{mm}:{ss}.{fff}']] },
+        { ...axis, size: 44, gap: 8, space: timeLabelWidth, values: timeTicks },
         { ...axis, size: axisWidth, values: (_plot, ticks) => ticks.map((tick) => (formatValue ?? exact.format)(tick)) },
       ],
       series: [{ label: 'time', value: legend(format.time) }, ...series.map(({ label }, i) => ({

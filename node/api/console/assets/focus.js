@@ -16,8 +16,32 @@ function trailOf(element) {
 }
 
 /**
- * From now on, a lost focus moves to the nearest container that has a tabindex. It never moves to a neighbouring
- * button, which a second Enter would press. After a dialog, it moves to the opener, or else to a container of that.
+ * Returns what a control does, as far as the user can tell.
+ *
+ * @param {HTMLElement} element
+ */
+const purposeOf = (element) =>
+  [element.ariaLabel ?? element.textContent, ...['href', 'name', 'value'].map((name) => element.getAttribute(name))].join('\n');
+
+/**
+ * Returns the element that takes over the focus: the nearest usable one of a trail, unless that contains exactly one
+ * replacement for the element before it. A redraw replaces a control whose state or place has changed.
+ *
+ * @param {HTMLElement[]} trail
+ * @returns {HTMLElement | undefined}
+ */
+function successorIn(trail) {
+  const i = trail.findIndex(isUsable);
+  if (i < 1 || trail[i - 1].isConnected) return trail[i];
+  const lost = trail[i - 1];
+  const similar = /** @type {NodeListOf<HTMLElement>} */ (trail[i].querySelectorAll(lost.localName));
+  const twins = [...similar].filter((element) => purposeOf(element) === purposeOf(lost) && isUsable(element));
+  return twins.length === 1 ? twins[0] : trail[i];
+}
+
+/**
+ * From now on, a lost focus moves to the replacement of its control, or to the nearest container that has a tabindex. It never
+ * moves to another button, which a second Enter would press. After a dialog, it moves to the opener, or else to a container of that.
  */
 export function keepFocus() {
   /** @type {HTMLElement[]} */
@@ -36,6 +60,6 @@ export function keepFocus() {
   new MutationObserver(() => {
     const [last] = trail;
     const isLost = last && [last, document.body].some((element) => element === document.activeElement) && !isUsable(last);
-    if (isLost) trail.find(isUsable)?.focus({ preventScroll: true });
+    if (isLost) successorIn(trail)?.focus({ preventScroll: true });
   }).observe(document.body, { subtree: true, childList: true, attributeFilter: ['disabled', 'hidden', 'open'] });
 }

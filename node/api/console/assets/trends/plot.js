@@ -45,20 +45,6 @@ function legendFormat(points) {
   return new Intl.NumberFormat('en', { maximumSignificantDigits: digits, maximumFractionDigits: 0, roundingPriority: 'morePrecision' });
 }
 
-/** Returns the width in pixels of a label of the time axis, which grows with its precision. */
-function timeLabelWidth(_plot, _axis, from, to, pixels) {
-  const msPerPixel = (to - from) / pixels;
-  if (msPerPixel < 20) return 95;
-  return msPerPixel < 700 ? 62 : 46;
-}
-
-// Each row has the smallest distance of ticks, their format, and a second line for the first tick of a year, month or day.
-const timeTicks = [
-  [28 * 864e5, '{MMM}', '\n{YYYY}', null, null, null, null, null, 1],
-  [864e5, '{MMM} {D}', '\n{YYYY}', null, null, null, null, null, 1],
-  ...[[6e4, '{HH}:{mm}'], [1e3, '{HH}:{mm}:{ss}'], [1, '{HH}:{mm}:{ss}.{fff}']].map((row) => [...row, '\n{MMM} {D}', null, '\n{MMM} {D}', null, null, null, 1]),
-];
-
 /** Returns the times at which the cursor stops: the start of each segment, and each window in between. */
 function cursorTimes(lines, range, windowMs) {
   const bounds = lines.flatMap(({ segments }) => segments.flatMap(({ time, end }) => [time, end]));
@@ -125,7 +111,7 @@ export class Plot {
       },
       scales: { x: { range: () => [this.range.from, this.range.to] }, y: { range: (plot) => this.#valueRange(plot) } },
       axes: [
-        { ...timeAxis, font, size: 44, gap: 8, space: timeLabelWidth, values: timeTicks },
+        { ...timeAxis, font },
         { ...valueAxis, font, size: axisWidth, values: (_plot, ticks) => withPrefix(ticks, axisDigits) },
       ],
       series: [
