@@ -19,8 +19,15 @@ export function bytes(n) {
   return `${precise.format(n / 1000 ** power)} ${units[power]}`;
 }
 
-/** Formats a short duration, given in milliseconds. */
-export const duration = (ms) => (ms < 1000 ? `${precise.format(ms)} ms` : `${precise.format(ms / 1000)} s`);
+/** Formats a duration, given in milliseconds. */
+export function duration(ms) {
+  if (ms < 1000) return `${precise.format(ms)} ms`;
+  if (ms < 120e3) return `${precise.format(ms / 1000)} s`;
+  return ms < 7200e3 ? `${number(ms / 60e3)} min` : `${number(ms / 3600e3)} h`;
+}
+
+/** Returns at most length characters of a text, and marks the omission of the rest. */
+export const clipped = (text, length) => (text.length > length ? `${text.slice(0, length)}…` : text);
 
 /** Formats the time between two dates. Both should come from the server, as the browser's clock may be wrong. */
 export function elapsed(from, to) {

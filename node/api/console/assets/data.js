@@ -92,5 +92,6 @@ function superTableCard(status, usage) {
     .slice(0, maxShownTables);
   const rows = largest.map(({ name, size, count }) => [name, storedSize(size, count), count ? format.number(count) : '–', progress(name, size, largest[0].size)]);
   const headings = ['Super table', numeric('Size on disk'), numeric('Rows'), 'Relative size'];
-  return card('Largest super tables', table(headings, rows, 'No super table has rows.'));
+  return card('Largest super tables', table(headings, rows, 'No super table has rows.'),
+    rows.length === maxShownTables && note(`Only the ${maxShownTables} largest are listed.`));
 }

@@ -4,17 +4,16 @@ import * as api from './api.js';
 import { Chart } from './chart.js';
 import { html, poll, svg, update } from './dom.js';
 import * as format from './format.js';
+import { shortener } from './longlist.js';
 import { hourMs, parsePeriod, periodHash, spans } from './period.js';
 import { alarmBadge, alarmLink, card, note, notice, numeric, table } from './widgets.js';
 
 const [, keptMs] = spans.at(-1);
 const minPauseMs = 10000;
 const maxShownAlarms = 50;
+const maxAlarmsPerCode = 8; // that a host records at one time
 
-function seconds(s) {
-  if (s < 120) return format.duration(s * 1000);
-  return s < 7200 ? `${format.number(s / 60)} min` : `${format.number(s / 3600)} h`;
-}
+const seconds = (s) => format.duration(s * 1000);
 
 const panels = [
   { metric: 'rows_per_second', title: 'Rows written per second', hint: 'By the host that received them.', formatValue: format.number },
@@ -28,10 +27,11 @@ const panels = [
 export function historyPage(root, signal) {
   const charts = panels.map(({ formatValue }) => new Chart(signal, { formatValue, fromZero: true }));
   const grid = html('div.halves', { hidden: true }, panels.map((panel, i) => card(panel.title, note(panel.hint), charts[i].element)));
-  const controls = html('div.controls', { 'data-repeatable': true });
+  const controls = html('div.controls', { 'data-repeatable': true, tabindex: -1 });
   const message = html('div');
   const alarms = html('div.stack.past-alarms');
-  const timelines = html('div');
+  const timelines = html('div.stack.outages');
+  const shorten = shortener(maxShownAlarms, 'alarm', show);
   const view = parsePeriod(location.hash);
   let history; // the last response
   let polling = new AbortController();
@@ -64,6 +64,7 @@ export function historyPage(root, signal) {
     const ageMs = Date.parse(history.now) - Date.parse(time);
     view.spanMs = ageMs < 24 * hourMs ? hourMs : 24 * hourMs; // older values are coarser
     change(endAt(Date.parse(time) + view.spanMs / 4));
+    controls.focus();
     scrollTo(0, 0);
   }
 
@@ -79,8 +80,8 @@ export function historyPage(root, signal) {
         html('button', { disabled: !view.endMs, onclick: () => change({ endMs: undefined }) }, 'Now')),
       html('div.row', null, option('Peak', 'statistic', 'max'), option('Mean', 'statistic', 'mean')));
     update(message, caption(history, view));
-    update(alarms, alarmTable(history.alarms, showAround));
-    update(timelines, failoverTable(failovers));
+    update(alarms, alarmTable(history.alarms, shorten, showAround), droppedNote(history.alarms_since));
+    update(timelines, failoverTable(failovers), droppedNote(history.failovers_since));
     grid.hidden = times.length < 2;
     if (grid.hidden) return;
     panels.forEach(({ metric }, i) => {
@@ -89,7 +90,7 @@ export function historyPage(root, signal) {
     });
   }
 
-  root.append(controls, message, grid, card('Alarms in this period', alarms), card('Changes of master', timelines));
+  root.append(controls, message, grid, card('Alarms in this period', alarms), card('Changes of master and outages in this period', timelines));
   change({});
 }
 
@@ -98,39 +99,50 @@ function caption({ from, to, times, step_ns: stepNs }, { endMs, statistic }) {
   const step = format.elapsed(0, stepNs / 1e6);
   if (times.length < 2) return notice('info', `This host has recorded too little for a chart from ${period}. It needs two steps of ${step}.`);
   return note(`${period}. Each value is the ${statistic === 'max' ? 'peak' : 'mean'} of ${step}. `,
-    'A gap in all lines means that this host was down. ▼ marks a change of master.');
+    'A gap in all lines means that this host was down. ▼ marks a change of master, or the end of an outage.');
 }
 
-function alarmTable(alarms, showAround) {
+const droppedNote = (since) => since && note(`The list is full, so entries from before ${format.time(since)} are no longer kept.`);
+
+function alarmTable(alarms, shorten, showAround) {
   const duration = ({ since, until, state }) => ({
     cleared: format.elapsed(since, until),
     active: html('b', null, 'still raised'),
     interrupted: ['at least ', format.elapsed(since, until), note('until this host stopped')],
   })[state];
-  const rows = alarms.slice(0, maxShownAlarms).map((a) => [
+  const { shown, button } = shorten(alarms);
+  const mayLackSome = [...Map.groupBy(alarms, ({ code }) => code).values()].some((group) => group.length >= maxAlarmsPerCode);
+  const rows = shown.map((a) => [
     html('button.link', { title: 'Show the charts of this time', 'data-since': a.since, onclick: () => showAround(a.since) }, format.time(a.since)),
     duration(a),
     [html('div.row', null, alarmBadge(a.level), html('b', null, alarmLink(a.code, a.code)), a.object), a.description && note(a.description)],
   ]);
   return [
     table(['Since', 'Lasted', 'Alarm'], rows, 'This host has raised none.'),
-    alarms.length > rows.length && note(`${alarms.length - rows.length} older ones are not shown. Choose a shorter or earlier period.`),
+    button,
+    mayLackSome && note(`Of the alarms with one code that are raised at the same time, only ${maxAlarmsPerCode} are recorded.`),
   ];
 }
 
 function failoverTable(failovers) {
   const rows = failovers.map((f) => [
-    format.time(f.at),
-    f.from ? `${f.from} → ${f.to}` : f.to,
+    [f.last_contact ? format.time(f.last_contact) : 'unknown', note(`until ${format.time(f.at)}`)],
+    f.last_contact ? html('b', null, format.duration(f.ms)) : 'unknown',
+    f.from && f.from !== f.to ? `${f.from} → ${f.to}` : f.to,
     [html('b', null, f.cause), note(f.info)],
-    f.last_contact ? format.duration(f.detection_ms) : 'unknown',
-    format.duration(f.vote_ms),
-    f.first_write_ms > 0 ? format.duration(f.first_write_ms) : (f.last_contact ? 'not recorded' : 'unknown'),
-    f.last_contact && timeline(f),
+    ...(f.cause === 'blackout' ? ['–', '–', '–', false] : electionCells(f)),
   ]);
-  const headings = ['Took over at', 'Master', 'Cause', numeric('Detection'), numeric('Vote'), numeric('First write after'), 'Detection, vote, write'];
+  const phases = ['Detection', 'Vote', 'First write after'].map(numeric);
+  const headings = ['No master since', numeric('Lasted'), 'Master', 'Cause', ...phases, 'Detection, vote, write'];
   return table(headings, rows, 'None is recorded.');
 }
+
+const electionCells = (f) => [
+  f.last_contact ? format.duration(f.detection_ms) : 'unknown',
+  format.duration(f.vote_ms),
+  f.first_write_ms > 0 ? format.duration(f.first_write_ms) : (f.last_contact ? 'not recorded' : 'unknown'),
+  f.last_contact && timeline(f),
+];
 
 /** Draws the three phases of a failover as consecutive bars, one below the other. */
 function timeline({ detection_ms: detected, vote_ms: vote, first_write_ms: written }) {

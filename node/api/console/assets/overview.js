@@ -6,11 +6,13 @@ import { html, update } from './dom.js';
 import * as format from './format.js';
 import { pipeCard, sourceCard } from './operations.js';
 import { databaseName, machineState, modeTone, present } from './labels.js';
+import { periodHash, periodWith } from './period.js';
 import { senderCard } from './senders.js';
 import { alarmCard, answer, badge, card, note, notice, numeric, table } from './widgets.js';
 
 const maxShownDatabases = 8;
 const maxShownSources = 8;
+const longOutageMs = 15000;
 
 export function overviewPage(root, signal) {
   const answers = html('div.quarters', { 'aria-live': 'polite' });
@@ -37,7 +39,7 @@ export function overviewPage(root, signal) {
         '★ marks a master, with the number of vgroups (shards) that it leads. An engaged arbitrator stands in for a replica.'),
       status.service === 'none' && otherConsoles(status));
     update(details, alarmCard(status.alarms), databaseCard(status.databases));
-    update(failover, failoverCard(status.failovers[0]));
+    update(failover, failoverCard(status));
     update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)),
       health.arriving.cause?.startsWith('source_') && troubledSources(status));
     update(footer, status.pipes && pipeCard(status.pipes), status.checklist && checklistCard(status.checklist),
@@ -81,13 +83,18 @@ function troubledSources({ incoming = [], at }) {
   return troubled.length > 0 && element;
 }
 
-function failoverCard(last) {
-  return card('Last change of master', last
-    ? html('p', null, describeFailover(last), ' ', html('a', { href: '#history' }, 'Timeline'))
-    : note('None is recorded.'));
+/** A long outage is often followed by a brief change of master, which must not hide it. */
+function failoverCard({ failovers: recent, at }) {
+  const shown = new Set([recent[0], recent.find((f) => f.ms >= longOutageMs)].filter(Boolean));
+  const link = (f) => html('a', { href: periodHash(periodWith(Date.parse(f.at), Date.parse(at))) }, 'Timeline');
+  return card('Last change of master or outage',
+    [...shown].map((f) => html('p', null, describeFailover(f), ' ', link(f))),
+    shown.size === 0 && note('None is recorded.'));
 }
 
-function describeFailover({ last_contact: lastContact, at, info, to, ms }) {
+function describeFailover({ last_contact: lastContact, at, cause, info, from, to, ms }) {
   if (!lastContact) return `Master since ${format.time(at)}: ${info}. The length of the outage is unknown.`;
+  if (cause === 'blackout') return `${format.time(lastContact)}: ${info}.`;
+  if (!from || from === to) return `${format.time(lastContact)}: there was no master for ${format.duration(ms)} (${info}).`;
   return `${format.time(lastContact)}: ${info}; ${to} took over after ${format.duration(ms)}.`;
 }

@@ -34,3 +34,15 @@ export function periodHash({ spanMs, endMs, statistic }) {
   const end = endMs ? `&end=${new Date(endMs).toISOString()}` : '';
   return `#history?hours=${spanMs / hourMs}${end}${statistic === 'mean' ? '&show=mean' : ''}`;
 }
+
+/**
+ * Returns the shortest period that ends now and includes a time, or else the day of that time.
+ *
+ * @param {number} time
+ * @param {number} now
+ * @returns {Period}
+ */
+export function periodWith(time, now) {
+  const [, spanMs] = spans.find(([, ms]) => now - time < 0.9 * ms) ?? [];
+  return { spanMs: spanMs ?? 24 * hourMs, endMs: spanMs ? undefined : time + hourMs, statistic: 'max' };
+}

@@ -3,6 +3,7 @@
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
+import { shortener } from './longlist.js';
 import { badge, card, note, notice, numeric, table } from './widgets.js';
 
 const pauseMs = 10000;
@@ -21,15 +22,14 @@ const worstFirst = (a, b) => rank(a) - rank(b) || !a.last_write - !b.last_write 
 export function senderCard(signal) {
   const content = html('div.stack.senders', null, note('Loading…'));
   let senders = [];
-  let limit = maxShownSenders;
-  const showAll = () => {
-    limit = Infinity;
-    show();
-  };
-  const show = () => update(content,
-    table(['Account', 'State', 'Address', 'Database', 'Last write', numeric('Rows/s'), numeric('Rejected'), 'Last error'],
-      senders.slice(0, limit).map(row), 'No sender is listed.'),
-    senders.length > limit && html('button', { onclick: showAll }, `Show all ${senders.length} senders`));
+  const shorten = shortener(maxShownSenders, 'sender', show);
+  function show() {
+    const { shown, button } = shorten(senders);
+    update(content,
+      table(['Account', 'State', 'Address', 'Database', 'Last write', numeric('Rows/s'), numeric('Rejected'), 'Last error'],
+        shown.map(row), 'No sender is listed.'),
+      button);
+  }
   poll(signal, () => pauseMs, async () => {
     try {
       senders = (await api.query('SHOW SENDERS')).sort(worstFirst);

@@ -4,27 +4,35 @@
 import * as api from './api.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
+import { shortener } from './longlist.js';
 import { card, note, notice, table } from './widgets.js';
 
 // Each database needs two statements, which reach all its vgroups. The page therefore does not poll.
 const maxDatabasesAtOnce = 20;
 const maxShownRows = 50;
+const maxListedDeletes = 1000; // by SHOW DELETES
 const systemDatabases = ['information_schema', 'performance_schema'];
 const undropKeywords = { database: 'DATABASE', table: 'TABLE', 'super table': 'STABLE' };
 
 export function trashPage(root, signal) {
-  const choice = html('select', { 'aria-label': 'Database', onchange: load });
+  const choice = html('select', { 'aria-label': 'Database', onchange: reload });
   const filter = html('input', { type: 'search', 'aria-label': 'Filter', placeholder: 'Filter by name', oninput: show });
   const content = html('div.stack');
+  const [shortenDeletes, shortenDrops] = ['statement', 'dropped object'].map((noun) => shortener(maxShownRows, noun, show));
   let trash; // undefined while it loads
   let loading = new AbortController();
 
+  function reload() {
+    trash = undefined;
+    update(content, note('Loading…'));
+    load();
+  }
+
+  /** Keeps the old lists until the new ones arrive, so that the focus can return from a dialog to its row. */
   async function load() {
     loading.abort();
     loading = new AbortController();
     const cancelled = AbortSignal.any([signal, loading.signal]);
-    trash = undefined;
-    update(content, note('Loading…'));
     try {
       const names = (await api.query('SHOW DATABASES')).map((d) => d.name).filter((name) => !systemDatabases.includes(name)).sort();
       if (cancelled.aborted) return;
@@ -42,16 +50,19 @@ export function trashPage(root, signal) {
     if (!trash) return;
     const undo = (item) => undoDialog(item, signal, load);
     const search = filter.value.trim().toLowerCase();
-    const select = (list) => list.filter((item) => item.title.toLowerCase().includes(search)).sort((a, b) => b.id - a.id);
+    const select = (list) => list.filter((item) => item.title.toLowerCase().includes(search)).sort(newestFirst);
     update(content,
-      deleteCard(select(trash.deletes.items), trash.deletes, undo),
-      dropCard(select(trash.drops.items), trash.drops, undo));
+      deleteCard(shortenDeletes(select(trash.deletes.items)), trash.deletes, undo),
+      dropCard(shortenDrops(select(trash.drops.items)), trash.drops, undo));
   }
 
-  root.append(html('div.row', null, choice, filter, html('button', { onclick: load }, 'Refresh'),
+  root.append(html('div.row', null, choice, filter, html('button', { onclick: reload }, 'Refresh'),
     note('Deleted data can be restored until the time shown, unless a disk runs out of space first.')), content);
-  load();
+  reload();
 }
+
+const removedAt = (item) => Date.parse(item.delete_time ?? item.drop_time);
+const newestFirst = (a, b) => removedAt(b) - removedAt(a) || b.id - a.id;
 
 /** Fills the list of databases, and keeps the choice if it still exists. */
 function offer(choice, names) {
@@ -71,6 +82,9 @@ async function fetchTrash(databases, signal) {
     try {
       const rows = await api.query(database ? `SHOW ${api.quoteName(database)}.${what}` : `SHOW ${what}`);
       into.items = into.items.concat(rows.map((row) => ({ ...row, database, title: database ? `${database}.${row.name}` : row.name })));
+      if (into === deletes && rows.length >= maxListedDeletes) {
+        into.failures.push(`Only the last ${format.number(maxListedDeletes)} statements of ${database} are listed.`);
+      }
     } catch (error) {
       if (error.denied) into.denied.push(subject);
       else into.failures.push(`Cannot list ${subject}: ${error.message}`);
@@ -88,12 +102,12 @@ async function fetchTrash(databases, signal) {
 
 const undoButton = (label, item, undo) => html('button', { 'aria-label': `${label} ${item.title}, ID ${item.id}`, onclick: () => undo(item) }, label);
 
-function listCard(title, headings, items, toRow, { denied, failures }) {
+function listCard(title, headings, { shown, button }, toRow, { denied, failures }) {
   const isComplete = denied.length + failures.length === 0;
   return card(title,
     failures.map((text) => notice('warn', text)),
-    (items.length > 0 || isComplete) && table(headings, items.slice(0, maxShownRows).map(toRow), 'None.'),
-    items.length > maxShownRows && note(`${format.number(items.length - maxShownRows)} older ones are not shown. Use the filter.`),
+    (shown.length > 0 || isComplete) && table(headings, shown.map(toRow), 'None.'),
+    button,
     denied.length > 0 && note(`Your account may not list ${format.list(denied)}.`));
 }
 
