@@ -4,12 +4,13 @@ import { activeAlarms, activeTable, historyDatabase, ruleNotices } from './alarm
 import { execute, query, quoteName, quoteString } from './api.js';
 import { html, poll, refreshing, update } from './dom.js';
 import * as format from './format.js';
-import { clearingProblems } from './trends/rule.js';
+import { clearingProblems, replacementProblem } from './trends/rule.js';
 import { parseView, viewHash } from './trends/view.js';
 import { badge, card, note, notice, table } from './widgets.js';
 
 const pauseMs = 5000;
 const maxEvents = 200;
+const maxListedAlarms = 10000; // by SHOW VALUE ALARMS
 const statusTones = { ready: 'good', partial: 'warn', waiting: 'warn', failing: 'bad' };
 const stateTones = { raised: 'bad', cleared: 'good', gone: 'warn' };
 
@@ -25,7 +26,8 @@ export function alarmsPage(root, signal) {
   async function refresh() {
     try {
       const [listed, raised] = await refreshing(active, Promise.all([query('SHOW ALARM RULES'), activeAlarms()]));
-      update(active, ruleNotices(listed), raised.length > 0 ? activeTable(raised) : note('None is active.'));
+      update(active, ruleNotices(listed), raised.length > 0 ? activeTable(raised) : note('None is active.'),
+        raised.length >= maxListedAlarms && notice('warn', `Only ${format.number(maxListedAlarms)} are listed, and more may be active.`));
       update(rules, ruleTable(listed, raised, actions));
       await showHistory(listed);
     } catch (error) {
@@ -142,16 +144,19 @@ function openChangeDialog(rule, signal, onChange) {
     }));
   }
 
-  /** Marks the numbers that contradict each other. That also removes the outcome of the form before its edit. */
+  /** Marks a foreign statement, and numbers that contradict each other. That also removes the outcome of the form before its edit. */
   function check() {
     const inputs = [...fields.querySelectorAll('input')];
     const problems = clearingProblems(inputs.map((input) => ({ label: input.previousSibling.textContent, value: input.valueAsNumber })));
     inputs.forEach((input, i) => input.setCustomValidity(problems[i]));
-    update(outcome, problems.map((problem) => problem !== '' && notice('warn', problem)));
+    statement.setCustomValidity(replacementProblem(statement.value, rule.alarm));
+    update(outcome, [statement.validationMessage, ...problems].map((problem) => problem !== '' && notice('warn', problem)));
   }
 
   async function replace(event) {
     event.preventDefault();
+    check();
+    if (!form.reportValidity()) return;
     try {
       const { column_meta: columns, data } = await execute(statement.value);
       update(outcome, notice('good', 'The rule is changed.'), columns.at(-1)[0] === 'warning' && notice('warn', 'But ', data[0].at(-1)));

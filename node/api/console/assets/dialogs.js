@@ -116,7 +116,9 @@ export function drainDialog(target, signal) {
       const verdict = await fetchSafety(target);
       if (!verdict.drained) return notice('bad', 'It was undrained by another command. Do not switch it off.');
       if (verdict.safe && verdict.leads > 0) return notice('info', `Wait: it still leads ${format.count(verdict.leads, 'group')}.`);
-      return [verdictNotice(target, verdict), html('p', null, 'It is drained. Undrain it when the work is done.')];
+      return [verdictNotice(target, verdict), html('p', null, verdict.safe
+        ? 'It is drained. Undrain it when the work is done.'
+        : 'The cluster needs it now. Keep it running until this check says Yes, or undrain it.')];
     },
   });
 }

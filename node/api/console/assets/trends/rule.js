@@ -49,3 +49,16 @@ export function clearingProblems(numbers) {
     return isPair ? clearingProblem(limits[0].side, limits[0].value, until.value) : '';
   });
 }
+
+/**
+ * Returns why a statement does not replace the alarm with this name, or an empty text. The host runs only one statement.
+ *
+ * @param {string} statement
+ * @param {string} name
+ * @returns {string}
+ */
+export function replacementProblem(statement, name) {
+  const [, quoted, plain] = statement.match(/^\s*CREATE\s+OR\s+REPLACE\s+ALARM\s+(?:`([^`]*)`|(\w+))\s+ON\b/i) ?? [];
+  if ((quoted ?? plain?.toLowerCase()) === name) return '';
+  return `The statement must begin with CREATE OR REPLACE ALARM \`${name}\` ON. For another name, create a new alarm and drop this one.`;
+}
