@@ -11,17 +11,23 @@ const minPatienceMs = 10000;
 const patienceFactor = 3; // times the duration of the previous attempt
 
 /**
+ * Says why the page is not live, in a place that stays in sight. Without content, it withdraws that.
+ *
+ * @param {...unknown} content
+ */
+export const showNotLive = (...content) => update(document.getElementById('live'), content);
+
+/**
  * Calls refresh repeatedly, until signal is aborted.
  *
  * @param {AbortSignal} signal
  * @param {object} options
  * @param {Element} options.content is grey while a refresh is overdue
- * @param {Element} options.status gets the notice that the content is not live
  * @param {(elapsedMs: number) => number} options.pauseMs
  * @param {(signal: AbortSignal) => Promise<number | undefined>} refresh returns the host's time of what it has shown, if it has.
  *   It must not throw, and must change nothing once its signal is aborted.
  */
-export function keepLive(signal, { content, status, pauseMs }, refresh) {
+export function keepLive(signal, { content, pauseMs }, refresh) {
   let elapsedMs = 0;
   /** @type {number | undefined} */
   let shownTime;
@@ -38,14 +44,14 @@ export function keepLive(signal, { content, status, pauseMs }, refresh) {
 
       if (!attempt.aborted) {
         shownTime = time ?? shownTime;
-        update(status);
+        showNotLive();
         return;
       }
-      update(status, notice('bad', html('b', null, `Not live: last updated at ${format.time(shownTime)}`),
+      showNotLive(notice('bad', html('b', null, `Not live: last updated at ${format.time(shownTime)}`),
         '. The host has not answered since then. This page keeps trying.'));
     }
   }
 
-  update(status);
+  showNotLive();
   poll(signal, () => pauseMs(elapsedMs), () => refreshing(content, refreshUntilDone()));
 }

@@ -12,6 +12,7 @@ import { connectThemeButton, html, poll, update } from './dom.js';
 import { keepFocus } from './focus.js';
 import * as format from './format.js';
 import { historyPage } from './history.js';
+import { showNotLive } from './live.js';
 import { operationsPage } from './operations.js';
 import { otherConsoles, overviewPage } from './overview.js';
 import { queryPage } from './query.js';
@@ -48,6 +49,7 @@ function navigate() {
   }
   const root = html('div.stack');
   byId('page').replaceChildren(root);
+  showNotLive();
   byId('login').hidden = Boolean(user);
   byId('logout').hidden = document.querySelector('nav').hidden = !user;
   byId('identity').textContent = user ? `${user} at ${location.host}` : '';
@@ -201,7 +203,11 @@ addEventListener('storage', ({ key }) => {
   update(byId('banner'));
   navigate();
 });
-addEventListener('hashchange', navigate);
+addEventListener('hashchange', ({ oldURL, newURL }) => {
+  const [from, to] = [oldURL, newURL].map((url) => new URL(url).hash.split('?')[0]);
+  if (from !== to) scrollTo(0, 0); // the focus of a link that has gone is at the top
+  navigate();
+});
 byId('zone').textContent = format.zoneNote;
 connectThemeButton(byId('theme'));
 keepFocus();

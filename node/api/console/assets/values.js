@@ -29,7 +29,6 @@ export function valuesPage(root, signal) {
     value: new URLSearchParams(location.hash.replace(/^[^?]*/, '')).get('search')?.slice(0, maxSearchLength),
     oninput: debounce(show, searchDelayMs),
   });
-  const status = html('div.live-status', { role: 'status' });
   const result = html('div.stack.values', null, note('Loading…'));
 
   function show() {
@@ -40,7 +39,7 @@ export function valuesPage(root, signal) {
     const requestSignal = AbortSignal.any([signal, request.signal]);
     const words = searchWords(search.value.toLowerCase());
     const pauseMs = (elapsedMs) => Math.min(Math.max(pauseFactor * elapsedMs, minPauseMs), maxPauseMs);
-    keepLive(requestSignal, { content: result, status, pauseMs }, async (attempt) => {
+    keepLive(requestSignal, { content: result, pauseMs }, async (attempt) => {
       const { content, now } = await load(words, attempt)
         .catch((error) => ({ content: notice('bad', 'Cannot load the values: ', error.message) }));
       if (!attempt.aborted) update(result, content);
@@ -48,7 +47,7 @@ export function valuesPage(root, signal) {
     });
   }
 
-  root.append(card('Current values', search, status, result));
+  root.append(card('Current values', search, result));
   show();
 }
 
@@ -105,13 +104,14 @@ async function load(words, signal) {
 
 function row({ source, child, column, field, filters, label, value, time }, now, alarms) {
   const { database, table } = source;
+  const modes = new Map([[field, source.initialMode(field)]]);
   const raised = alarms.filter((alarm) => concerns(alarm, database, child, column));
   return [
     `${database}.${table}`,
     html('span.marked', null, label, raised.map(({ alarm }) => badge('bad', alarm))),
-    html('a', { href: viewHash({ database, table, fields: [field], filters }) }, field),
+    html('a', { href: viewHash({ database, table, fields: [field], modes, filters }) }, field),
     html(completeUntil() ? 'span.muted' : 'b', null,
-      typeof value === 'number' ? digits.format(value) : String(value).slice(0, maxTextLength)),
+      typeof value === 'number' ? digits.format(value) : format.clipped(String(value), maxTextLength)),
     html('span', { title: format.time(time) }, time > now ? `${format.elapsed(now, time)} ahead` : format.elapsed(time, now)),
   ];
 }

@@ -20,7 +20,8 @@ export async function layersOf(source, { field, filters }, signal) {
 
   let failure;
   try {
-    for (let i = 0; i < layers.length && layers.length < maxLayers; i++) layers.push(...await layers[i].summaries());
+    for (let i = 0; i < layers.length && layers.length <= maxLayers; i++) layers.push(...await layers[i].summaries());
+    if (layers.length > maxLayers) failure = new Error(`A chart reads only ${maxLayers - 1} of them.`);
   } catch (error) {
     failure = error;
   }
@@ -179,6 +180,15 @@ export class Layer {
       ${where(this.#overlaps(range), this.#rowsOf(series), this.#present())} PARTITION BY tbname ${clauses}`, this.signal);
     const values = found.map(([time, value, table]) => ({ table, time: Date.parse(time), value: this.#parse(value) }));
     return Map.groupBy(values, ({ table }) => this.rawName(table));
+  }
+
+  /** Returns a map from each table to a list of [state, share]: the share of the known time in the range that each of the states had. */
+  async heldShares(series, range, hold, states) {
+    const literal = (state) => (this.kind === 'text' ? quoteString(state) : String(state === 1));
+    const items = states.map((state) => `HELD_AVG(${quoteName(this.columns.last)} = ${literal(state)}, ${hold.sql})`);
+    const found = await rows(`SELECT tbname, ${items.join(', ')} FROM ${this.source.from}
+      ${where(this.#overlaps(range), this.#rowsOf(series))} PARTITION BY tbname`, this.signal);
+    return new Map(found.map(([table, ...shares]) => [table, states.map((state, i) => [state, shares[i]]).filter(([, share]) => share > 0)]));
   }
 
   /** Returns {statement, points}, where points maps each table to its windows (segments.js). */

@@ -6,18 +6,24 @@ import { execute, query, quoteName, quoteString } from '../api.js';
 import { html, update } from '../dom.js';
 import { note, notice } from '../widgets.js';
 import { clearingProblem, freeName, maxNameLength } from './rule.js';
-import { anyOf, rows, timeLiteral, where } from './source.js';
+import { anyOf, listDatabases, rows, timeLiteral, where } from './source.js';
 import { parseView } from './view.js';
 
 const maxEvents = 5000;
 const collectorTag = 'host'; // Telegraf's; an alarm that tests it misses the rows of a replaced gateway
 
+/** Returns the names of the tables on which an alarm watches series of a chart: its own, their child tables, and its super table. */
+async function watchedTables(source, children, signal) {
+  const isChild = source.tagColumns.length > 0 && children.includes(source.table);
+  return [...new Set([source.table, ...children, isChild && await source.superTable(signal)].filter(Boolean))];
+}
+
 /** Returns those of the rows of SHOW ALARM RULES that concern a field. Each also has values, the numbers that it compares the field with, and their terms. */
-function rulesOf(source, field, all) {
+function rulesOf(source, field, watched, all) {
   const column = source.column(field);
   const isOnField = (rule) => column === field || rule.sql.includes(quoteString(field)); // all metrics share one column
   return all
-    .filter((rule) => rule.db_name === source.database && rule.table_name === source.table && isOnField(rule))
+    .filter((rule) => rule.db_name === source.database && watched.includes(rule.table_name) && isOnField(rule))
     .map((rule) => ({ ...rule, values: JSON.parse(rule.limits)[column] ?? [], terms: JSON.parse(rule.limit_terms ?? '{}')[column] ?? [] }));
 }
 
@@ -40,19 +46,23 @@ async function limitsOf(source, rules, tables, signal) {
 }
 
 /**
- * Returns {limits, periods, isPartial} for the child tables of a chart. A limit is {value, label}, and a period {from, to}.
- * isPartial means that the account may not read the history, so that only the active alarms have a period.
+ * Returns {limits, periods, isPartial, completeSince} for the child tables of a chart. A limit is {value, label}, and a period {from, to}.
+ * The periods include those of dropped rules. isPartial means that the account may not read the history, so that only the active
+ * alarms have a period. completeSince is set if earlier periods are omitted.
  */
 export async function loadAlarms(source, { field, tables, range }, signal) {
-  const rules = rulesOf(source, field, await query('SHOW ALARM RULES', signal));
+  const watched = await watchedTables(source, tables, signal);
+  const rules = rulesOf(source, field, watched, await query('SHOW ALARM RULES', signal));
   const limits = await limitsOf(source, rules, tables, signal);
-  if (rules.length === 0 || tables.length === 0) return { limits, periods: [] };
+  const mayHaveEvents = tables.length > 0 && (rules.length > 0 || (await listDatabases(signal)).includes(historyDatabase));
+  if (!mayHaveEvents) return { limits, periods: [] };
 
-  let events;
+  let events, completeSince;
   let isPartial = false;
   try {
-    events = await history(rules, tables, range, signal);
+    ({ events, completeSince } = await history(source.database, watched, tables, range, signal));
   } catch (error) {
+    if (rules.length === 0 && (error.denied || error.noTable)) return { limits, periods: [] };
     if (!error.denied) throw error;
     isPartial = true;
     const active = (await activeAlarms(signal)).filter((alarm) => alarm.db_name === source.database && tables.includes(alarm.child));
@@ -62,20 +72,30 @@ export async function loadAlarms(source, { field, tables, range }, signal) {
   const periods = events.flatMap(([time, state, trend, key], i) => {
     if (state !== 'raised' || !parseView(trend).fields.includes(source.column(field))) return [];
     const [end, , , nextKey] = events[i + 1] ?? [];
-    return [{ from: Date.parse(time), to: key && key === nextKey ? Date.parse(end) : Infinity }];
+    return [{ from: Math.max(Date.parse(time), completeSince ?? 0), to: key && key === nextKey ? Date.parse(end) : Infinity }];
   });
-  return { limits, periods, isPartial };
+  return { limits, periods, isPartial, completeSince };
 }
 
-/** Returns the events in a range and the last before it as [time, state, trend, key], ordered by key and time. */
-async function history(rules, tables, range, signal) {
+/**
+ * Returns {events, completeSince}: the events in a range and the last before it as [time, state, trend, key], ordered by key and time.
+ * If the range has too many, it is shortened to begin at completeSince.
+ */
+async function history(database, watched, tables, range, signal) {
   const isAmong = (tag, values) => `${tag} IN (${values.map(quoteString).join(', ')})`;
+  const spellings = (name) => [name, quoteName(name)]; // the tag source has backquotes only where SQL needs them
+  const sources = spellings(database).flatMap((prefix) => watched.flatMap(spellings).map((table) => `${prefix}.${table}`));
   const from = (time) => `FROM ${historyDatabase}.history
-    ${where(isAmong('alarm', rules.map((rule) => rule.alarm)), isAmong('child', tables), "state <> 'withdrawn'", time)}`;
-  const [start, end] = [range.from, range.to].map(timeLiteral);
-  return rows(`SELECT * FROM (
-    (SELECT LAST(ts) AS t, LAST(state), LAST(trend), tbname AS k ${from(`ts < ${start}`)} PARTITION BY tbname) UNION ALL
-    (SELECT ts, state, trend, tbname ${from(`ts >= ${start} AND ts < ${end}`)} ORDER BY ts LIMIT ${maxEvents})) ORDER BY k, t`, signal);
+    ${where(isAmong('source', sources), isAmong('child', tables), "state <> 'withdrawn'", time)}`;
+  const within = (start) => from(`ts >= ${timeLiteral(start)} AND ts < ${timeLiteral(range.to)}`);
+
+  const [[newestOmitted] = []] = await rows(`SELECT ts ${within(range.from)} ORDER BY ts DESC LIMIT 1 OFFSET ${maxEvents}`, signal);
+  const completeSince = newestOmitted && Date.parse(newestOmitted) + 1;
+  const start = completeSince ?? range.from;
+  const events = await rows(`SELECT * FROM (
+    (SELECT LAST(ts) AS t, LAST(state), LAST(trend), tbname AS k ${from(`ts < ${timeLiteral(start)}`)} PARTITION BY tbname) UNION ALL
+    (SELECT ts, state, trend, tbname ${within(start)})) ORDER BY k, t`, signal);
+  return { events, completeSince };
 }
 
 /**
@@ -177,7 +197,8 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
     takenNames = all.map((rule) => rule.alarm);
     check();
 
-    const rules = rulesOf(source, field, all).filter((rule) => rule.values.length > 0);
+    const watched = await watchedTables(source, [source.table], signal);
+    const rules = rulesOf(source, field, watched, all).filter((rule) => rule.values.length > 0);
     update(existing, rules.map(({ alarm, sql }) => html('div.rule', null, html('code', null, sql), html('button', {
       type: 'button', 'aria-label': `Drop: ${alarm}`, onclick: () => confirmDrop(alarm),
     }, 'Drop'))), rules.length > 0 && html('a', { href: '#alarms' }, 'Change a limit on the page Alarms'));

@@ -12,7 +12,7 @@
 import { completeUntil } from '../api.js';
 import { readCounters } from './counter.js';
 import { layersOf } from './layer.js';
-import { addShares, samplingInterval, segmentsOf, silenceAt } from './segments.js';
+import { addShares, samplingInterval, segmentsOf, sharesOf, silenceAt } from './segments.js';
 import { labelled, labelTags, maxLines } from './source.js';
 import { mergeBars } from './steps.js';
 
@@ -20,11 +20,13 @@ const probedValues = 20; // show whether a series is regular
 const maxTextRows = 20e6; // take the host a few seconds
 const maxChanges = 50000; // about 4 MB
 const maxBars = 4000;
+const maxWeighedStates = 50;
 
 /**
  * Returns the chart for a request, which is {field, filters, counter, range, interval, hold, now}. A chart has these properties:
  *
- *   lines       the series, each with segments, silenceMs, holds, and held: the value that is held at the start of the range
+ *   lines       the series, each with segments, silenceMs, holds, and held: the value that is held at the start of the range;
+ *               one whose states the host has weighed also has totals, a list of [state, share]
  *   tags        those in the labels
  *   truncated   whether more series match
  *   statements  the SQL of the windows
@@ -63,6 +65,10 @@ export async function loadLines(source, request, signal) {
     s.holds = s.silenceMs < holdMs;
     s.held = s.prior?.time + holdMs > range.from && holdMs > 0 ? s.prior.value : undefined;
   }
+
+  const holdMayEnd = holdMs > 0 && holdMs < drawn.to - drawn.from;
+  const isRaw = chart.summaries.length === 0 && !source.isSummary;
+  if (holdMayEnd && isRaw && source.kind(field) !== 'number') await readTotals(layers[0], series, drawn, request.hold);
 
   const hasValues = counter ? series.length > 0 : series.some((s) => s.first);
   if (!hasValues) chart.newest = await newestTime(layers);
@@ -156,6 +162,18 @@ async function readShares(layer, series, range) {
     if (changes?.length < limit) addShares(points, earlier, changes, range);
     else s.approximate = true;
   });
+}
+
+/**
+ * Sets the property totals of the series. Their segments cannot give the shares of the states if the hold time ends
+ * within windows, because such a window would count in full.
+ */
+async function readTotals(layer, series, range, hold) {
+  const weighed = series.filter((s) => !s.approximate && s.segments.length > 0);
+  const states = [...new Set(weighed.flatMap((s) => s.segments.flatMap(sharesOf)).map(([state]) => state))];
+  if (states.length === 0 || states.length > maxWeighedStates) return;
+  const totals = await layer.heldShares(weighed, range, hold, states);
+  for (const s of weighed) s.totals = totals.get(s.table);
 }
 
 /** Widens a range, so that its first and its last bar are complete. */

@@ -7,17 +7,17 @@ import { historyDatabase } from '../alarms.js';
 import { isDisplay } from '../api.js';
 import { debounce, html, update } from '../dom.js';
 import * as format from '../format.js';
-import { keepLive } from '../live.js';
+import { keepLive, showNotLive } from '../live.js';
 import { note, notice } from '../widgets.js';
 import { parseLocalTime } from './localtime.js';
 import { Panel } from './panel.js';
+import { lastLiveRange, noteLive, notePaused, returnMinutes } from './pause.js';
 import { Picker } from './picker.js';
 import { listTables, naturalOrder, openSource, serverTime } from './source.js';
 import { fixedRange, holdTimes, lastNight, parseView, recentRanges, tableKey, viewHash, windowFor } from './view.js';
 
 const minPauseMs = 2000;
 const maxPauseMs = 60000;
-const displayReturnMinutes = 2; // after the last change of the view
 const resizeDelayMs = 500;
 const typingDelayMs = 600;
 const chartMarginPixels = 120; // the padding of a card, and the vertical axis
@@ -26,7 +26,6 @@ const minChartPixels = 200;
 export function trendsPage(root, signal) {
   let view = parseView(location.hash);
   view.live ||= isDisplay() && Boolean(view.range.last); // an unattended chart must not freeze
-  let lastLiveRange; // the range to which a display returns
   let returnTimer;
   let sources = new Map(); // of the selections that have been opened, by tableKey
   let range; // of the charts: that of view, with "now" resolved
@@ -38,11 +37,10 @@ export function trendsPage(root, signal) {
   const collapsed = view.fields.length > 0 && matchMedia('(max-width: 900px)').matches; // the lists are below the charts
   const picker = new Picker(signal, change, { collapsed, showCharts: () => column.scrollIntoView({ behavior: 'smooth' }) });
   const toolbar = rangeToolbar(change, () => range);
-  const liveStatus = html('div.live-status', { role: 'status' });
   const message = html('div', { tabindex: -1 });
   const charts = html('div.stack.charts', { tabindex: -1 });
   const caption = html('div');
-  const column = html('div.stack', null, liveStatus, toolbar.element, message, charts, caption);
+  const column = html('div.stack', null, toolbar.element, message, charts, caption);
   const fittingInterval = () => windowFor(range, Math.max(column.clientWidth - chartMarginPixels, minChartPixels));
   const selections = () => {
     const chosen = [...view.others, view].filter((selection) => selection.table);
@@ -74,30 +72,35 @@ export function trendsPage(root, signal) {
   }
 
   function show() {
+    if (signal.aborted) return; // the notices belong to another page by now
     request.abort();
     request = new AbortController();
     const requestSignal = AbortSignal.any([signal, request.signal]);
     if (!view.range.last) range = view.range;
     toolbar.show(view);
     showPanels();
-    for (const panel of panels.values()) panel.element.ariaBusy = true;
+    for (const panel of panels.values()) panel.markOutdated();
     // A refresh moves the charts by about one window.
     const pauseMs = () => Math.min(Math.max(interval?.ms ?? 0, minPauseMs), maxPauseMs);
     showPause();
-    if (view.live) keepLive(requestSignal, { content: charts, status: liveStatus, pauseMs }, load);
+    if (view.live) keepLive(requestSignal, { content: charts, pauseMs }, load);
     else load(requestSignal);
   }
 
   /** Says that a display is not live, and makes it return. A person may have zoomed and walked away. */
   function showPause() {
-    if (view.live) lastLiveRange = view.range;
-    const isPaused = isDisplay() && !view.live;
-    const range = view.range.last ? view.range : lastLiveRange ?? liveRange(view.range);
-    update(liveStatus, isPaused && notice('warn', html('b', null, 'Not live. '),
-      `This display returns to the last ${range.last} if the view is not changed for ${displayReturnMinutes} minutes.`));
-
     clearTimeout(returnTimer);
-    if (isPaused) returnTimer = setTimeout(() => change({ range, live: true }), displayReturnMinutes * 60000);
+    showNotLive();
+    if (!isDisplay()) return;
+    if (view.live) {
+      noteLive(view.range);
+      return;
+    }
+
+    const range = liveRange(view.range);
+    showNotLive(notice('warn', html('b', null, 'Not live. '),
+      `This display returns to the last ${range.last} if the view is not changed for ${returnMinutes} minutes.`));
+    returnTimer = setTimeout(() => change({ range, live: true }), notePaused(viewHash(view)));
   }
 
   /** Shows the lists and the cards of the open sources. failures are the errors of the other sources. */
@@ -182,7 +185,7 @@ export function trendsPage(root, signal) {
 
   root.append(html('div.workbench.trends', null, picker.element, column));
   const refit = () => {
-    if (interval && interval !== fittingInterval() && !signal.aborted) show();
+    if (interval && interval !== fittingInterval()) show();
   };
   addEventListener('resize', debounce(refit, resizeDelayMs), { signal });
   signal.addEventListener('abort', () => panels.forEach((panel) => panel.close()));
@@ -199,7 +202,7 @@ async function findExample(signal) {
     const source = await openSource(database, table, signal);
     const [field] = await source.listFields('', signal);
     if (!field) return null;
-    return { database, table, fields: [field], modes: new Map([[field, source.isCounter(field) && 'rate']]), filters: new Map() };
+    return { database, table, fields: [field], modes: new Map([[field, source.initialMode(field)]]), filters: new Map() };
   } catch {
     return signal.aborted ? undefined : null; // the list of measurements reports the error
   }
@@ -273,9 +276,10 @@ function rangeToolbar(change, shownRange) {
   return { element, show };
 }
 
-/** Returns range if it ends now, and otherwise the shortest such range that is at least as long. */
+/** Returns range if it ends now. Otherwise it returns a display's last live range, or the shortest such range that is at least as long. */
 function liveRange(range) {
   if (range.last) return range;
+  if (isDisplay() && lastLiveRange()) return lastLiveRange();
   const names = [...recentRanges.keys()];
   return { last: names.find((name) => recentRanges.get(name) >= range.to - range.from) ?? names.at(-1) };
 }

@@ -74,6 +74,13 @@ export class Panel {
     this.#lifetime.abort();
   }
 
+  /** Marks the chart as that of a previous view, until load has ended. Its buttons would act on that view. */
+  markOutdated() {
+    this.element.ariaBusy = true;
+    this.#csvButton.disabled = true;
+    this.#limitButton.disabled = true;
+  }
+
   /** Moves the chart to a range at once, so that the time axes of all charts agree while they load. */
   setRange(range) {
     this.#plot.setRange(range);
@@ -106,6 +113,8 @@ export class Panel {
         chart.failure && notice('warn', 'Older values may be missing, because the summaries cannot be read: ', chart.failure.message),
         alarms.failure && notice('warn', 'The alarms cannot be drawn: ', alarms.failure.message),
         alarms.isPartial && note('Only active alarms are shaded. Past ones need READ on alarm_log.'),
+        alarms.completeSince && notice('info', `There are too many alarm events. Shading begins at ${format.time(alarms.completeSince)}. `,
+          'Choose a shorter range to see earlier trips.'),
         chart.truncated && notice('info', `More than ${maxLines} series match, and only ${maxLines} are drawn. Choose tag values to see the others.`),
         lines.some((line) => line.approximate) && notice('info', 'There are too many values to show each state. Zoom in for that.'),
         chart.falls.length > 0 && fallNotice(chart.falls),
@@ -131,6 +140,7 @@ export class Panel {
     this.#chart = chart;
     this.#plot.element.hidden = !chart;
     this.#csvButton.disabled = !chart;
+    this.#limitButton.disabled = false;
     this.#limitButton.hidden = !chart || this.#kind !== 'number' || Boolean(chart.counter);
     this.element.ariaBusy = false;
   }

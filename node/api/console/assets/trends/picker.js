@@ -3,7 +3,7 @@
 import { debounce, html, update } from '../dom.js';
 import * as format from '../format.js';
 import { note, notice } from '../widgets.js';
-import { listDatabases, listTables, maxListed, maxSearchLength, naturalOrder } from './source.js';
+import { listDatabases, listTables, maxListed, maxSampledSeries, maxSearchLength, naturalOrder } from './source.js';
 import { chartsLeft, maxFields, maxFilters, maxFilterValues, selectTable, tableKey } from './view.js';
 
 const searchDelayMs = 200;
@@ -18,6 +18,8 @@ function enqueue(load) {
   return result;
 }
 
+let listCount = 0;
+
 /** A searchable list of choices, which loads only while it is open. An item is {value, label, hint}. */
 class List {
   element;
@@ -30,6 +32,7 @@ class List {
   #request = new AbortController();
   #summary = html('span.muted');
   #search;
+  #name = `list-${++listCount}`; // radio buttons with one name are one stop of the Tab key
   #items = html('div.choices');
   #message = html('div', { role: 'status' }, note('Loading…'));
 
@@ -94,7 +97,8 @@ class List {
     const unlisted = this.#chosen.filter((value) => !found.some((item) => item.value === value));
     const items = [...unlisted.map(itemOf), ...found];
     update(this.#items, items.map(({ value, label, hint }) => html('label', null,
-      html('input', { type: limit === 1 ? 'radio' : 'checkbox', value }), html('span', null, label), hint && html('small.muted', null, hint))));
+      html('input', { type: limit === 1 ? 'radio' : 'checkbox', name: this.#name, value }),
+      html('span', null, label), hint && html('small.muted', null, hint))));
     // These are set as properties: update would replace an element whose attributes change, and it would lose the focus.
     const full = limit > 1 && this.#chosen.length >= this.#room;
     for (const input of this.#items.querySelectorAll('input')) {
@@ -187,8 +191,7 @@ export class Picker {
       open: !this.#collapsed,
       load: async (search, signal) => (await source.listFields(search, signal)).map(plainItem),
       choose: (fields) => {
-        const initialMode = (field) => source.isCounter(field) && 'rate';
-        const modeOf = (field) => (this.#view.fields.includes(field) ? this.#view.modes.get(field) : initialMode(field));
+        const modeOf = (field) => (this.#view.fields.includes(field) ? this.#view.modes.get(field) : source.initialMode(field));
         this.#change({ fields, modes: new Map(fields.map((field) => [field, modeOf(field)])) });
       },
     });
@@ -213,7 +216,7 @@ export class Picker {
       const tags = await enqueue(() => source.listTags(fields, signal));
       if (signal.aborted) return;
       this.#tags = tags;
-      update(this.#tagsMessage);
+      update(this.#tagsMessage, source.mayLackTags && notice('info', `These are the tags of ${maxSampledSeries} series. Others may have more.`));
       this.#showTags();
     } catch (error) {
       if (signal.aborted) return;

@@ -9,7 +9,7 @@ import { exactWords, isExactMatch } from '../search.js';
 export const maxListed = 100;
 export const maxLines = 12;
 export const maxSearchLength = 60; // a pattern of LIKE has at most 256 bytes
-const maxSampledSeries = 200; // for the keys of a JSON tag
+export const maxSampledSeries = 200; // for the keys of a JSON tag
 // The branches of a UNION share the limits of one statement.
 const maxUnionWords = 32; // each word of a search takes one of 64 regular expressions
 const maxUnionComparisons = 1500; // of a word with a tag; each takes five of 10,000 operators
@@ -39,7 +39,7 @@ export const rows = async (statement, signal) => (await execute(statement, withT
 const firstColumn = async (statement, signal) => (await rows(statement, signal)).map(([value]) => String(value));
 export const timeLiteral = (ms) => quoteString(new Date(ms).toISOString());
 export const anyOf = (conditions) => (conditions.length > 1 ? `(${conditions.join(' OR ')})` : conditions[0]);
-export const searchWords = (search) => search.split(/\s+/).filter(Boolean);
+export const searchWords = (search) => search.split(/[\s,]+/).filter(Boolean); // a label has commas between its tags
 
 /** Returns a WHERE clause with those of the conditions that are not false, or nothing. */
 export function where(...conditions) {
@@ -101,6 +101,7 @@ class Source {
   holdsValues = true; // a series may be sent only when it changes
   isSummary; // the table is the target of a stream
   hasHiddenSummaries; // at the last call of summaries, the account could not read the target of a stream
+  mayLackTags; // the last call of listTags has read only a sample of the series
   tagColumns; // as SQL
   schema; // a text that changes when the columns change
   #columns; // the names of all columns that are not tags
@@ -108,6 +109,7 @@ class Source {
   #fields; // the type of each field, by name
   #tags; // the type of each tag, by name
   #hasBits;
+  #superTable; // the result of superTable, once it is known
   #jsonTag; // as SQL; a JSON tag is the only tag, and its keys count as tags
 
   constructor(database, table, columns) {
@@ -157,6 +159,15 @@ class Source {
     return found;
   }
 
+  /** Returns the name of the super table if this is a child table, and otherwise null. */
+  async superTable(signal) {
+    if (this.#superTable !== undefined) return this.#superTable;
+    const isThis = where(`db_name = ${quoteString(this.database)}`, `table_name = ${quoteString(this.table)}`);
+    const [[name] = [null]] = await rows(`SELECT stable_name FROM information_schema.ins_tables ${isThis}`, signal);
+    this.#superTable = name;
+    return name;
+  }
+
   /** Returns the length of the newest window if this is a summary, and otherwise 0. */
   async windowMs(signal) {
     if (!this.isSummary) return 0;
@@ -199,6 +210,11 @@ class Source {
 
   isCounter() {
     return false;
+  }
+
+  /** Returns the key of counters (view.js) with which the chart of a field opens, or false for its value. */
+  initialMode(field) {
+    return this.isCounter(field) && 'rate';
   }
 
   /** Returns "number", "boolean" or "text". */
@@ -248,6 +264,7 @@ class Source {
 
   /** Returns the tags of the fields. The name of a child table counts as the tag tbname. */
   async listTags(fields, signal) {
+    this.mayLackTags = false;
     if (this.#jsonTag) return [...await this.jsonKeys(false, signal), 'tbname'];
     const names = [...this.#tags.keys()].filter((name) => name !== placeholderTag);
     return names.length > 0 ? [...new Set([...names, 'tbname'])] : [];
@@ -256,6 +273,7 @@ class Source {
   /** Returns the keys of the JSON tag in a sample of the series that meet a condition. */
   async jsonKeys(condition, signal) {
     const sample = await rows(`SELECT TAGS ${this.#jsonTag} FROM ${this.from} ${where(condition)} LIMIT ${maxSampledSeries}`, signal);
+    this.mayLackTags ||= sample.length === maxSampledSeries;
     return [...new Set(sample.flatMap(([object]) => Object.keys(object ?? {})))].sort(naturalOrder);
   }
 
@@ -488,6 +506,7 @@ class MetricSource extends Source {
   }
 
   async listTags(metrics, signal) {
+    this.mayLackTags = false;
     const labels = [];
     for (const metric of metrics) labels.push(...await this.jsonKeys(this.fieldCondition([metric]), signal));
     return [...new Set(labels)].filter((label) => label !== metricLabel);

@@ -2,6 +2,7 @@
 // states is divided from top to bottom by their shares.
 
 import { html, update } from '../dom.js';
+import * as format from '../format.js';
 import { Plot } from './plot.js';
 import { addTo, sharesOf } from './segments.js';
 import { naturalOrder } from './source.js';
@@ -17,7 +18,7 @@ const booleanColours = ['#8f8f8f', '#3f7bf0']; // with red-green blindness, gree
 const colours = ['#3f7bf0', '#d97a16', '#b05fd6', '#7d8ba1', '#1fadd6', '#a9694a', '#ee8fc4', '#a39a12']; // no green, which a fault might get
 const percent = new Intl.NumberFormat('en', { style: 'percent', maximumFractionDigits: 0 });
 
-const nameOf = (state) => (typeof state === 'number' ? String(state >= 0.5) : state.slice(0, maxNameLength) || '(empty)');
+const nameOf = (state) => (typeof state === 'number' ? String(state >= 0.5) : format.clipped(state, maxNameLength) || '(empty)');
 
 function formatShare(share) {
   if (share < 0.01) return '<1%';
@@ -44,7 +45,7 @@ export class StatePlot extends Plot {
   }
 
   /** Lists the states of a line, with their shares of the time if those are known. */
-  #totals({ segments, samplingMs, approximate }) {
+  #totals({ segments, samplingMs, approximate, totals }) {
     const durations = new Map();
     let heldMs = 0;
     for (const segment of segments) {
@@ -54,15 +55,16 @@ export class StatePlot extends Plot {
     }
     const total = [...durations.values()].reduce((sum, ms) => sum + ms, 0);
     const known = !approximate && !segments.some((segment) => segment.isUnweighted);
-    const items = [...durations].sort((a, b) => b[1] - a[1]).slice(0, maxListedStates).map(([state, ms]) => {
+    const shares = totals?.length > 0 ? totals : [...durations].map(([state, ms]) => [state, ms / total]);
+    const items = shares.toSorted((a, b) => b[1] - a[1]).slice(0, maxListedStates).map(([state, share]) => {
       const swatch = html('i');
       swatch.style.background = this.#colour(state);
-      return html('span', null, swatch, nameOf(state), known && ` ${formatShare(ms / total)}`);
+      return html('span', null, swatch, nameOf(state), known && ` ${formatShare(share)}`);
     });
     const hasOutage = samplingMs !== undefined && heldMs > 0;
     return [
       items,
-      durations.size > items.length && `and ${durations.size - items.length} more`,
+      shares.length > items.length && `and ${shares.length - items.length} more`,
       known && hasOutage && html('span.muted', null, `${formatShare(heldMs / total)} of the time is held`),
     ];
   }
@@ -77,7 +79,7 @@ export class StatePlot extends Plot {
   }
 
   describe(_line, segment, hasCursor) {
-    return hasCursor ? sharesOf(segment).slice(0, 3).map(([state]) => nameOf(state)).join(', ') : nameOf(segment.last);
+    return hasCursor ? format.list(sharesOf(segment).map(([state]) => nameOf(state)), 3) : nameOf(segment.last);
   }
 
   drawLine({ ctx, bbox }, { label, segments, index, opacity }, x) {
