@@ -224,11 +224,28 @@ func (p tab) capture(name string) {
 	}
 	if *screenshots != "" {
 		p.MustEval(`() => document.activeElement.blur()`)
-		image, err := p.Screenshot(true, &proto.PageCaptureScreenshot{})
-		must(p.t, err)
-		must(p.t, os.MkdirAll(*screenshots, 0o755))
-		must(p.t, os.WriteFile(filepath.Join(*screenshots, name+".png"), image, 0o644))
+		p.save(name, true)
 	}
+}
+
+// captureWindow saves what the window shows, with its focus and its scroll position, at the size of a phone and of a desktop.
+func (p tab) captureWindow(name string) {
+	p.t.Helper()
+	if *screenshots == "" {
+		return
+	}
+	p.MustSetViewport(375, 700, 1, false)
+	p.save("phone-"+name, false)
+	p.MustSetViewport(1280, 720, 1, false)
+	p.save(name, false)
+}
+
+func (p tab) save(name string, wholePage bool) {
+	p.t.Helper()
+	image, err := p.Screenshot(wholePage, &proto.PageCaptureScreenshot{})
+	must(p.t, err)
+	must(p.t, os.MkdirAll(*screenshots, 0o755))
+	must(p.t, os.WriteFile(filepath.Join(*screenshots, name+".png"), image, 0o644))
 }
 
 // The page may replace, disable or move a control after a test has found it.

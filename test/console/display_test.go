@@ -50,6 +50,26 @@ func TestDisplayAtServiceAddress(t *testing.T) {
 	expectLive(true)
 	expect.Equal(t, p.text(`.toolbar .group [aria-pressed="true"]`), "24h")
 
+	// The page is rebuilt after a reload, and after each silence of its host. Neither changes when and where it returns.
+	p.press("Zoom in")
+	p.press("Zoom in")
+	p.expect(".live-status", "returns to the last 24h")
+	p.reload()
+	p.expect(".live-status", "returns to the last 24h")
+	p.MustSetViewport(1280, 300, 1, false).MustEval(`() => scrollTo(0, document.body.scrollHeight)`)
+	expect.Equal(t, p.MustEval(`() => scrollY > 0 && document.elementFromPoint(640, 20).closest('.live-status') !== null`).Bool(), true,
+		"the notice is in sight")
+	p.MustSetViewport(1280, 720, 1, false)
+	p.MustEval(`() => { document.getElementById('page').style.minHeight = '1500px'; scrollTo(0, 250) }`)
+	p.captureWindow("display-scrolled")
+	p.MustEval(`() => {
+		const now = Date.now;
+		Date.now = () => now() + 119e3;
+		dispatchEvent(new HashChangeEvent('hashchange', { oldURL: location.href, newURL: location.href }));
+	}`)
+	expectLive(true)
+	expect.Equal(t, p.text(`.toolbar .group [aria-pressed="true"]`), "24h")
+
 	p.press("Zoom in")
 	expectLive(false)
 	p.press("5m")

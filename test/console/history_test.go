@@ -111,12 +111,12 @@ func TestHistoryAndName(t *testing.T) {
 	p.expect("main", "HOST_OFFLINE")
 	p.capture("phone-history-restarted")
 
-	// No host saw the whole outage, so none can state its length.
+	// No process saw the whole outage, but the survivor has noted when it last had a master.
 	c.Arbitrator.Start()
-	p.expect("tbody", "had just started", "unknown")
+	p.expect("tbody", "had just started")
 	p.captureSizes("history-full-outage")
 	p.press("Overview")
-	p.expect("main", "The length of the outage is unknown")
+	p.expect("main", "there was no master for")
 	p.expect(".alarm h3", offlineSince)
 	p.captureSizes("full-outage")
 }

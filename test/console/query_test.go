@@ -44,7 +44,7 @@ func TestQueryPage(t *testing.T) {
 	if got := string(download()); got != want {
 		t.Errorf("the CSV file is %q, want %q", got, want)
 	}
-	p.expect(".result", "1 text has an apostrophe in front")
+	p.expect(".result", "1 text has an apostrophe")
 	p.captureSizes("query-guarded")
 
 	p.run("SELECT ts, volts, tbname FROM plant.meters ORDER BY ts DESC")

@@ -16,7 +16,7 @@ func (p tab) restore(row, outcome string) {
 	p.expectFocus("dialog")
 	p.capture("trash-dialog")
 	p.press("Close")
-	// The browser delivers the close event later. Its handler removes the dialog and empties the list.
+	// The browser delivers the close event later. Its handler removes the dialog and reloads the list.
 	programs.Await(p.t, "the dialog is removed", func() bool { return !p.MustHas("dialog") })
 	p.expectFocus(":not(body)")
 }

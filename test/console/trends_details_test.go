@@ -10,16 +10,27 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// The cases share a host and a browser, which take longer to start than a case takes to run.
-func TestTrendsDetails(t *testing.T) {
-	t.Parallel()
+// A sharedCase is a test that shares its host and its browser, which take longer to start than it takes to run.
+type sharedCase struct {
+	name string
+	run  func(*testing.T, *programs.Cluster, tab)
+}
+
+// runShared runs the cases one after the other, as root and with the database plant.
+func runShared(t *testing.T, cases []sharedCase) {
 	c := startWith(t, "CREATE DATABASE plant")
 	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
 	p.expect("main", "Is it serving?")
-	for _, test := range []struct {
-		name string
-		run  func(*testing.T, *programs.Cluster, tab)
-	}{
+	for _, test := range cases {
+		t.Run(test.name, func(t *testing.T) {
+			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
+		})
+	}
+}
+
+func TestTrendsDetails(t *testing.T) {
+	t.Parallel()
+	runShared(t, []sharedCase{
 		{"search in any alphabet", testSearchInAnyAlphabet},
 		{"schema changes", testSchemaChanges},
 		{"spike in the first window", testSpikeInFirstWindow},
@@ -38,11 +49,27 @@ func TestTrendsDetails(t *testing.T) {
 		{"repeated hour", testRepeatedHour},
 		{"during an upgrade", testDuringUpgrade},
 		{"senders", testSenders},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
-		})
-	}
+	})
+}
+
+func TestPagesTellTheTruth(t *testing.T) {
+	t.Parallel()
+	runShared(t, []sharedCase{
+		{"many trips", testManyTrips},
+		{"alarms of related tables", testAlarmsOfRelatedTables},
+		{"long lists", testLongLists},
+		{"change of a rule", testChangeOfRule},
+		{"CSV while loading", testCSVWhileLoading},
+		{"confirmations", testConfirmations},
+		{"drain of a needed host", testDrainOfNeededHost},
+		{"tags in a query", testTagsInQuery},
+		{"shares with a short hold", testSharesWithShortHold},
+		{"hours of Kolkata", testHoursOfKolkata},
+		{"links from Values", testLinksFromValues},
+		{"focus", testFocus},
+		{"keys in a chart", testKeysInChart},
+		{"ended login", testEndedLogin},
+	})
 }
 
 func testSearchInAnyAlphabet(t *testing.T, c *programs.Cluster, p tab) {

@@ -100,9 +100,9 @@ async function history(database, watched, tables, range, signal) {
 
 /**
  * Opens the dialog that sets a limit on a field. It offers each of filters, which must be a result of
- * source.readableFilters, as a condition. It calls onChange after a change.
+ * source.readableFilters, as a condition. tables are the child tables of the chart. It calls onChange after a change.
  */
-export function openLimitDialog(source, field, filters, signal, onChange) {
+export function openLimitDialog(source, { field, filters, tables }, signal, onChange) {
   const input = (name, attributes) => html('input', { name, type: 'number', step: 'any', ...attributes });
   const labelled = (text, ...controls) => html('label', null, html('span', null, text), controls);
   const statement = html('code');
@@ -197,7 +197,7 @@ export function openLimitDialog(source, field, filters, signal, onChange) {
     takenNames = all.map((rule) => rule.alarm);
     check();
 
-    const watched = await watchedTables(source, [source.table], signal);
+    const watched = await watchedTables(source, tables, signal);
     const rules = rulesOf(source, field, watched, all).filter((rule) => rule.values.length > 0);
     update(existing, rules.map(({ alarm, sql }) => html('div.rule', null, html('code', null, sql), html('button', {
       type: 'button', 'aria-label': `Drop: ${alarm}`, onclick: () => confirmDrop(alarm),

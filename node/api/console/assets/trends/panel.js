@@ -46,7 +46,10 @@ export class Panel {
       html('option', { value: '' }, 'Value'), [...counters].map(([value, { label }]) => html('option', { value }, `Increase ${label}`)));
     const save = () => update(this.#guardNote, download(asResult(this.#chart, this.#kind), `${field}.csv`) || null);
     this.#csvButton = this.#button('CSV', save, 'Download the windows of this chart');
-    const setLimit = () => openLimitDialog(source, field, this.#filters, this.#lifetime.signal, actions.reload);
+    const setLimit = () => {
+      const tables = this.#chart.lines.map((line) => line.table);
+      openLimitDialog(source, { field, filters: this.#filters, tables }, this.#lifetime.signal, actions.reload);
+    };
     this.#limitButton = this.#button('Limit', setLimit, 'Raise an alarm when the value passes a limit');
     const remove = html('button', { 'aria-label': `Remove: ${field}`, title: 'Remove this chart', onclick: () => actions.remove(source, field) }, '×');
     this.element = html('section.card.panel', { tabindex: -1 },
