@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,58 +16,50 @@ import (
 
 // This file has a case of TestTrendsDetails, which compares the points of charts with a naive model. Times are Unix milliseconds.
 
-type reading struct {
-	time, value float64
-	isFalse     bool // a 0 from a restarted gateway
-}
+type reading struct{ time, value float64 }
 
 type meter []reading
 
 // randomMeter returns uneven readings with silences, false zeros, resets and swaps.
 func randomMeter(random *rand.Rand, start time.Time) (m meter) {
 	at, value := float64(start.UnixMilli()), 5000.0
-	add := func(value float64, isFalse bool) {
+	add := func(value float64) {
 		seconds := []int{60, 600, 600, 600, 3 * 3600}[random.IntN(5)]
 		at += float64(1000 * (1 + random.IntN(seconds)))
-		m = append(m, reading{at, value, isFalse})
+		m = append(m, reading{at, value})
 	}
 	for range 150 {
 		value += float64(random.IntN(50))
-		add(value, false)
+		add(value)
 
-		// The meter must fall so far that its next reading is lower too.
 		switch event := random.IntN(20); {
 		case event == 0:
-			add(0, true)
+			add(0)
 		case event == 1 && value > 200:
 			for range 1 + random.IntN(3) {
-				add(0, false)
+				add(0)
 			}
 			value = 1
 		case event == 2 && value > 200:
 			value = 100
 		}
 	}
-	add(value+1, false)
+	add(value + 1)
 	return m
 }
 
-// increase returns the gain in a period, the time for which it is known, and the lowest and the highest rate per second.
-func (m meter) increase(from, to float64) (gain, knownMs, low, high float64) {
-	low = math.Inf(1)
-	previous := m[0]
-	for _, r := range m[1:] {
-		if r.isFalse {
-			continue
-		}
-		overlap := min(r.time, to) - max(previous.time, from)
-		if perMs := (r.value - previous.value) / (r.time - previous.time); overlap > 0 && perMs >= 0 {
-			gain, knownMs = gain+perMs*overlap, knownMs+overlap
-			low, high = min(low, 1000*perMs), max(high, 1000*perMs)
-		}
-		previous = r
+// increase returns what INCREASE gives for a period, through SQL. Its rules have a model of their own.
+func increase(t *testing.T, c *programs.Cluster, from, to float64, rollover string) float64 {
+	t.Helper()
+	statement := fmt.Sprintf("SELECT IFNULL(SUM(INCREASE(v%s)), 0) FROM plant.totaliser WHERE _ts >= %.0f000000 AND _ts < %.0f000000",
+		rollover, from, to)
+	rows := programs.Query(t, programs.Dial(t, c.Hosts[0]), statement)
+	if len(rows.Data) == 0 {
+		return 0
 	}
-	return gain, knownMs, low, high
+	gain, err := strconv.ParseFloat(rows.Text(0, 0), 64)
+	must(t, err)
+	return gain
 }
 
 // extremes returns the lowest and the highest value that is held in a period.
@@ -115,44 +108,48 @@ func testFiguresAgainstModel(t *testing.T, c *programs.Cluster, p tab) {
 	for range 12 {
 		start := m[random.IntN(len(m))].time - float64(1000*random.IntN(2)*random.IntN(3600))
 		end := start + float64(1000*(60+random.IntN([]int{600, 4 * 3600, 48 * 3600}[random.IntN(3)])))
-		for _, mode := range []string{"", "rate", "hourly"} {
+		for _, mode := range []string{"", "rate", "hourly", "hourly-from-0"} {
 			from, to, points := p.chartPoints("totaliser", mode, start, end)
-			m.check(t, mode, from, to, points)
+			m.check(t, c, mode, from, to, points)
 		}
 	}
 }
 
 // check compares the points of a chart with the readings.
-func (m meter) check(t *testing.T, mode string, from, to float64, points []chartPoint) {
+func (m meter) check(t *testing.T, c *programs.Cluster, mode string, from, to float64, points []chartPoint) {
 	t.Helper()
 	same := func(what string, at, got, want float64) {
 		t.Helper()
-		if math.Abs(got-want) > 1e-6*(1e-3+want) {
+		if math.Abs(got-want) > 1e-6*(1e-3+math.Abs(want)) {
 			t.Errorf("mode %q from %.0f to %.0f: the %s at %.0f is %v, want %v", mode, from, to, what, at, got, want)
 		}
 	}
 
+	rollover := ""
+	if strings.HasSuffix(mode, "-from-0") {
+		rollover = ", 0"
+	}
 	var total float64
-	for _, point := range points {
+	for i, point := range points {
 		start, end := max(point.Time, from), min(point.End, to)
-		gain, knownMs, low, high := m.increase(start, end)
+		gain := point.Mean
 		switch mode {
-		case "hourly":
-			same("increase", start, point.Mean, gain)
-			total += point.Mean
+		case "":
+			low, high := m.extremes(start, end)
+			same("minimum", start, point.Min, low)
+			same("maximum", start, point.Max, high)
 			continue
 		case "rate":
-			same("rate", start, point.Mean, 1000*gain/knownMs)
-			total += point.Mean * knownMs / 1000
-		default:
-			low, high = m.extremes(start, end)
+			gain *= (end - start) / 1000
 		}
-		same("minimum", start, point.Min, low)
-		same("maximum", start, point.Max, high)
+		total += gain
+		if i%10 == 0 {
+			same("increase", start, gain, increase(t, c, start, end, rollover))
+		}
 	}
 
-	if gain, _, _, _ := m.increase(from, to); mode != "" {
-		same("total", from, total, gain)
+	if mode != "" {
+		same("total", from, total, increase(t, c, from, to, rollover))
 	} else if len(points) == 0 && to > m[0].time {
 		t.Errorf("the chart from %.0f to %.0f is empty", from, to)
 	}

@@ -4,36 +4,15 @@ import test from 'node:test';
 import { asResult } from '../../../node/api/console/assets/trends/export.js';
 import { parseLocalTime } from '../../../node/api/console/assets/trends/localtime.js';
 import { clearingProblem, clearingProblems, freeName } from '../../../node/api/console/assets/trends/rule.js';
-import { bridge, findFalls, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
+import { bridge, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
 import { parseView } from '../../../node/api/console/assets/trends/view.js';
 
 process.env.TZ = 'Europe/Berlin';
 
-test('a 0 is a reset only if the counter starts again', () => {
-  for (const [readings, falls, zeros] of [
-    [[5658, 0, 13, 27], [1], [1, 1]],
-    [[5658, 0, 0, 0, 13], [1], [1, 3]],
-    [[5658, 0, 5658], [], []],
-    [[5658, 0, 5670, 3, 0, 1], [3, 4], [4, 4]],
-    [[0, 5658, 0], [], []],
-  ]) {
-    const steps = readings.slice(1).map((reading, i) => ({ start: i, end: i + 1, reading, change: reading - readings[i] }));
-    const found = findFalls(steps.filter(({ reading, change }) => change < 0 || (change > 0 && change === reading)));
-    assert.deepEqual([found.falls.map(({ end }) => end), found.zeros], [falls, zeros], String(readings));
-  }
-});
-
-test('a rate counts only the known time, and its extremes are those of steps', () => {
-  // The readings are 10 at 5 s, 20 at 15 s, 2 at 17 s, and 14 at 23 s.
+test('a rate counts only the time between the readings', () => {
   const windows = [5, 11, 6].map((increase, i) => ({ time: i * 10000, end: (i + 1) * 10000, increase, count: 1 }));
-  const points = ratePoints(windows, {
-    range: { from: 0, to: 30000 },
-    readings: { from: 5000, to: 23000 },
-    falls: [{ from: 15000, to: 17000 }],
-    rates: [{ from: 5000, to: 15000, min: 1, max: 1, last: 1 }, { from: 17000, to: 23000, min: 2, max: 2, last: 2 }],
-  });
-  assert.deepEqual(points.map(({ time, end, mean, min, max }) => [time, end, mean, min, max]),
-    [[5000, 10000, 1, 1, 1], [10000, 20000, 11 / 8, 1, 2], [20000, 23000, 2, 2, 2]]);
+  const points = ratePoints(windows, { from: 0, to: 30000 }, { from: 5000, to: 23000 });
+  assert.deepEqual(points.map(({ time, end, mean }) => [time, end, mean]), [[5000, 10000, 1], [10000, 20000, 1.1], [20000, 23000, 2]]);
 });
 
 test('the step between two layers is spread over its bars within the range', () => {

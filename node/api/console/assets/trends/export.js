@@ -59,7 +59,7 @@ export function asResult({ lines, tags, range, counter }, kind) {
   /** @type {[keyof Figures, string][]} */
   let columns = [['mean', 'mean'], ['min', 'minimum'], ['max', 'maximum'], ['count', 'samples'], ['last', 'latest']];
   if (kind === 'text') columns = [['last', 'latest']];
-  if (counter?.period) columns = [['mean', 'increase']];
+  if (counter) columns = counter.period ? [['mean', 'increase']] : [['mean', 'mean'], ['count', 'samples']];
 
   /** @type {(type: string) => (name: string) => [string, string]} */
   const typed = (type) => (name) => [name, type];

@@ -43,7 +43,9 @@ export class Panel {
     });
     const onchange = () => actions.setMode(source, field, this.#mode.value);
     this.#mode = html('select', { 'aria-label': `Show: ${field}`, hidden: this.#kind !== 'number', onchange },
-      html('option', { value: '' }, 'Value'), [...counters].map(([value, { label }]) => html('option', { value }, `Increase ${label}`)));
+      html('option', { value: '' }, 'Value'),
+      [...counters].filter(([, { restarts }]) => source.holdsValues || !restarts) // a counter of Prometheus always restarts
+        .map(([value, { label }]) => html('option', { value }, `Increase ${label}`)));
     const save = () => update(this.#guardNote, download(asResult(this.#chart, this.#kind), `${field}.csv`) || null);
     this.#csvButton = this.#button('CSV', save, 'Download the windows of this chart');
     const setLimit = () => {
@@ -123,7 +125,7 @@ export class Panel {
         chart.falls.length > 0 && fallNotice(chart.falls),
         chart.lacksGrant && notice('info', 'Older values need a grant that this account lacks. ', 'An administrator can give it.'),
         !hasValues && this.#noValues(chart),
-        hasValues && lines.length === 0 && note('An increase needs two readings that do not fall. A 0 counts only after a reset.'));
+        hasValues && lines.length === 0 && note('An increase needs two readings without a large drop between them.'));
     } catch (error) {
       if (!signal.aborted) this.fail(error);
     }
@@ -164,10 +166,14 @@ function summaryNotice({ layer: { source, functions, windowMs, kind }, until }) 
     kind === 'text' ? 'Briefer states are missing.' : !functions.includes('HELD_AVG') && 'They do not record how long each value lasted.');
 }
 
-function fallNotice(times) {
-  const newest = times.toSorted((a, b) => b - a).map((time) => format.time(time));
-  return notice('info', `The counter fell ${times.length === 1 ? 'once' : `${times.length} times`}, at ${format.list(newest, 2)}. `,
-    'What it counted between such a reading and the one before is unknown, and is left out.');
+function fallNotice(falls) {
+  const [count, zeros] = ['count', 'zeros'].map((key) => falls.reduce((sum, fall) => sum + fall[key], 0));
+  const times = (n) => (n === 1 ? 'once' : `${format.number(n)} times`);
+  return notice('info', `The counter fell ${times(count)}, ${count === 1 ? '' : 'last '}at ${format.time(Math.max(...falls.map(({ last }) => last)))}. `,
+    zeros > 0
+      ? `It fell to 0 ${times(zeros)}. A 0 is skipped if the counter is back near its earlier reading within a day. ` +
+        'If this counter restarts from 0, choose that in the list above.'
+      : 'A small drop is subtracted, and a dip is skipped. The step across any other drop is unknown, and is left out.');
 }
 
 function openInQuery({ target }) {

@@ -1,14 +1,12 @@
 // This module turns what the host has computed about a counter into the points of a chart. It does no I/O.
 //
-// A step is the change from one reading to the next. It is spread evenly over the time between the two, as INCREASE does.
-// A step that falls is unknown. Times are in Unix milliseconds, and rates are per second.
+// The host computes each step with INCREASE, except for the one between two layers, which no statement can see.
+// Times are in Unix milliseconds, and rates are per second.
 
 /** @typedef {{from: number, to: number}} Span */
 /** @typedef {{time: number, value: number}} Reading */
 /** @typedef {{time: number, end: number, increase: number, count: number}} Window */
 /** @typedef {{time: number, end: number, mean: number, min: number, max: number, last: number, count: number}} Point */
-/** @typedef {Span & {min: number, max: number, last: number}} Rates the rates of consecutive steps */
-/** @typedef {{start: string, end: string, reading: number, change: number}} Step its times are exact, as the host prints them */
 /** @typedef {{around: (time: number) => {time: number, end: number}}} Period */
 
 const exactDigits = 15; // of a DOUBLE; the others are rounding errors
@@ -23,57 +21,18 @@ const overlapMs = (a, b) => Math.max(Math.min(a.to, b.to) - Math.max(a.from, b.f
 const flat = (time, end, value, count) => ({ time, end, mean: value, min: value, max: value, last: value, count });
 
 /**
- * Tells the resets of a counter from false zeros, as a restarted gateway sends them. A 0 is false if the counter then
- * continues where it was: 5658, 0, 5670. It is true if the counter starts again: 5658, 0, 13.
- *
- * @param {Step[]} steps those that fall or that leave 0, in time order
- * @returns {{falls: Step[], zeros: string[]}} zeros has the times of the first and the last 0 of each reset
- */
-export function findFalls(steps) {
-  const falls = [];
-  const zeros = [];
-  let toZero;
-  for (const step of steps) {
-    if (step.reading === 0) {
-      toZero = step;
-      continue;
-    }
-    if (toZero && step.reading < -toZero.change) {
-      falls.push(toZero);
-      zeros.push(toZero.end, step.start);
-    }
-    if (step.change < 0) falls.push(step);
-    toZero = undefined;
-  }
-  return { falls, zeros };
-}
-
-/**
- * Returns the rate of each window. It divides by the known time only, or the first and the last window would be too low.
+ * Returns the rate of each window. It divides only by the time between the readings, or the first and the last window would be too low.
  *
  * @param {Window[]} windows in time order
- * @param {{range: Span, readings: Span, falls: Span[], rates: Rates[]}} series readings lasts from the first reading to the last
+ * @param {Span} range
+ * @param {Span} readings lasts from the first reading to the last
  * @returns {Point[]}
  */
-export function ratePoints(windows, { range, readings, falls, rates }) {
-  let next = 0; // the first of rates that has not ended before the window
+export function ratePoints(windows, range, readings) {
   return windows.flatMap((window) => {
-    const time = Math.max(window.time, readings.from);
-    const known = { from: Math.max(time, range.from), to: Math.min(window.end, readings.to, range.to) };
-    const knownMs = falls.reduce((ms, fall) => ms - overlapMs(fall, known), known.to - known.from);
-    if (knownMs <= 0) return [];
-    const point = flat(time, known.to, rounded(1000 * window.increase / knownMs), window.count);
-
-    while (rates[next]?.to <= known.from) next++;
-    let end = next;
-    while (rates[end]?.from < known.to) end++;
-    const within = rates.slice(next, end);
-    if (within.length === 0) return [point];
-
-    const min = rounded(Math.min(...within.map((rate) => rate.min)));
-    const max = rounded(Math.max(...within.map((rate) => rate.max)));
-    const mean = Math.min(Math.max(point.mean, min), max); // the times were rounded to milliseconds
-    return [{ ...point, mean, min, max, last: rounded(rates[end - 1].last) }];
+    const [time, end] = [Math.max(window.time, readings.from), Math.min(window.end, readings.to, range.to)];
+    const knownMs = end - Math.max(time, range.from);
+    return knownMs > 0 ? [flat(time, end, rounded(1000 * window.increase / knownMs), window.count)] : [];
   });
 }
 

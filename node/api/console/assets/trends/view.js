@@ -44,11 +44,19 @@ function hourAround(time) {
 
 const dayAround = (time) => ({ time: new Date(time).setHours(0, 0, 0, 0), end: new Date(time).setHours(24, 0, 0, 0) });
 
-/** The ways to show a counter, by their parameter. With a period, it gets a bar for each; around returns the bar of a time. */
+const counterPeriods = {
+  rate: { label: 'per second' },
+  hourly: { label: 'per hour', period: { ms: hour, sql: hourSQL, around: hourAround } },
+  daily: { label: 'per day', period: { ms: day, sql: '1d', around: dayAround } },
+};
+
+/**
+ * The ways to show a counter, by their parameter. With a period, it gets a bar for each; around returns the bar of a time.
+ * restarts means that the counter returns to 0, and counts from there.
+ */
 export const counters = new Map([
-  ['rate', { label: 'per second' }],
-  ['hourly', { label: 'per hour', period: { ms: hour, sql: hourSQL, around: hourAround } }],
-  ['daily', { label: 'per day', period: { ms: day, sql: '1d', around: dayAround } }],
+  ...Object.entries(counterPeriods).map(([name, way]) => [name, { ...way, restarts: false }]),
+  ...Object.entries(counterPeriods).map(([name, way]) => [`${name}-from-0`, { ...way, label: `${way.label}, restarts from 0`, restarts: true }]),
 ]);
 
 /** The widths of windows, as {ms, sql, label}. */
