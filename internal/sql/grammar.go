@@ -261,7 +261,7 @@ COUNT_WINDOW(rows [, step])`,
   FILL({NONE | NULL | PREV | NEXT | NEAR | LINEAR | VALUE, value, ...})`,
 	Text: "Returns values at the given instants, which are in the column _irowts. " +
 		"EVERY in days or weeks keeps the local time of the first instant when the clocks change; EVERY(24h) does not. " +
-		"FILL determines the value at an instant that has no row.",
+		"FILL determines the value at an instant that has no row. INTERP(x, 1) skips the rows in which x is NULL.",
 	Examples: []string{"SELECT INTERP(flow) FROM p1 RANGE(NOW - 1h, NOW) EVERY(10m) FILL(PREV)"},
 }, {
 	Name:   "JOIN",

@@ -95,7 +95,7 @@ func (p *parser) filtersAndGroups(s *Select) {
 		s.Having = p.expr()
 	}
 	if s.Window != nil && s.GroupBy != nil {
-		p.fail(errorf(errcode.GroupInterval, "GROUP BY and WINDOW-clause can't be used together"))
+		p.fail(errorf(errcode.GroupInterval, "GROUP BY and WINDOW-clause can't be used together: write PARTITION BY before the window"))
 	}
 }
 

@@ -395,21 +395,28 @@ func (s *Service) showActive(ctx context.Context, c query.Call, _ *sql.Show) (*q
 		}
 
 		var active []change
+		keepNewest := func() {
+			slices.SortFunc(active, func(a, b change) int {
+				return cmp.Or(cmp.Compare(b.since, a.since), cmp.Compare(a.alarm, b.alarm), cmp.Compare(a.series, b.series))
+			})
+			active = active[:min(len(active), maxListed)]
+		}
 		err = s.eachRaised(ctx, "", func(start change) {
 			a, exists := view.Alarm(start.alarm)
 			isCurrent := exists && start.isOf(a)
 			mayRead := readable[a.Name].Name != "" || user.MayRead(a.Table.Database, start.child, "")
-			if isCurrent && mayRead && len(active) < maxListed {
+			if isCurrent && mayRead {
 				active = append(active, start)
+			}
+			if len(active) == 2*maxListed {
+				keepNewest()
 			}
 		})
 		if err != nil {
 			return nil, err
 		}
+		keepNewest()
 		acks, err := s.acksOf(ctx, "", active)
-		slices.SortFunc(active, func(a, b change) int {
-			return cmp.Or(cmp.Compare(b.since, a.since), cmp.Compare(a.alarm, b.alarm), cmp.Compare(a.series, b.series))
-		})
 
 		for _, start := range active {
 			a, _ := view.Alarm(start.alarm)

@@ -367,7 +367,7 @@ var sections = []struct {
 				"For a meter that shows 99999 and then 0, `rollover` is 100000. " +
 				"A new meter with a higher reading looks like consumption, so give it a new table.\n\n" +
 				"- `INCREASE(HELD(column, limit))` suits a meter that sends only changes. It gains nothing while a reading is held. " +
-				"The step is spread over the rest of the gap, or else lies just before the next reading. " +
+				"If the next reading comes within `limit`, the step lies just before it. Otherwise it is spread over the time after `limit`. " +
 				"A held state or key requires this form.\n" +
 				"- `INCREASE(IF(condition, x, NULL))`, or with 0, counts only the time in which a condition on the timestamp and tags is true. " +
 				"A factor for that time, such as a price, multiplies the result, because it would make the readings jump.\n" +
@@ -425,7 +425,7 @@ var sections = []struct {
 			Example:     "SELECT STATEDURATION(litres, 'GT', 40, 1s) FROM well"},
 		{Name: "interp", params: params{fixedClass.named("x"), flagParam("ignore_null").optional()}, Kind: KindInterp,
 			Description: "The value at each time of RANGE and EVERY. FILL says how to compute it if no row has that time. " +
-				"With ignore_null 1, each call skips the rows in which its own x is NULL.",
+				"With ignore_null 1, each call skips the rows in which its own x is NULL, as signals in separate rows need.",
 			Example: "SELECT _irowts, INTERP(depth) FROM well RANGE('2026-03-01T06:00:40Z', '2026-03-01T06:01:00Z') " +
 				"EVERY(10s) FILL(LINEAR)"},
 	}},

@@ -173,13 +173,14 @@ which a working device is silent. The value from before the time range counts to
 - A stream accepts only HELD_AVG and HELD_TOTAL, of one column and without NULL in x. There, HELD_AVG also counts the rows after now.
 
 **Held states and keys.** A clause with HELD divides the time, and one without it divides the rows. Each column of such a clause
-needs HELD, and may have any type. The select list and HAVING may omit the HELDs. Ordinary aggregates see the rows within that time.
+needs HELD, and may have any type. The select list and HAVING may repeat the whole state or key without its HELDs. Ordinary aggregates see the rows within that time.
 
 - STATE_WINDOW makes a window of each longest stretch with the same state and keys. The windows cover the time range, up to now.
   Without a start, they begin at the first row. Unknown time is a window whose state is NULL.
   A table has no windows if the range has none of its rows, and nothing about it is known there.
 - PARTIAL is true if a window touches an end of the range, now, or an unknown state. TRUE_FOR keeps such a window, because it may be longer.
-  For whole windows, start the range earlier, and test WEND in HAVING. A condition on a view does that too, but reads all rows.
+  A change of a key cuts a window too, but does not mark it. So to count whole excursions by day, use no key for the day.
+  Select WSTART in a subquery or view whose range is wider at both ends, and apply INTERVAL(1d) to that.
 - In PARTITION BY and GROUP BY, each instant belongs to the group of its key, or to NULL. A change of the key ends a run of HELD_LONGEST.
   Beside a held function or INCREASE, a key may also be a function of the timestamp, such as a tariff.
 
@@ -199,7 +200,7 @@ the fewest known hours among them. SUM(HELD_MAX(kw, 2d)) adds peaks of different
 // sectionIntroductions has the rules that the functions of a section share.
 var sectionIntroductions = map[string]string{
 	"Held values and counters": strings.NewReplacer(
-		"LIMIT", "`limit`", "PARTIAL", "`_wpartial`", "WEND", "`_wend`", "SQL\n", "```sql\n", "END\n", "```\n",
+		"LIMIT", "`limit`", "PARTIAL", "`_wpartial`", "WSTART", "`_wstart`", "SQL\n", "```sql\n", "END\n", "```\n",
 	).Replace(heldIntroduction),
 }
 

@@ -2,10 +2,12 @@ package plan
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -134,6 +136,11 @@ func (h *holdPlanner) splitKeys(keys []sql.Expr) error {
 		"it lasts only from its first row to its last. Use INTERVAL, or STATE_WINDOW("+src.heldExample(state)+")")
 }
 
+// heldBounds returns the keys and the state that have HELD.
+func (h *holdPlanner) heldBounds() []sql.Expr {
+	return slices.DeleteFunc(slices.Concat(h.heldKeys, h.q.windowInputs), func(e sql.Expr) bool { return !contains(isHeldColumn, e) })
+}
+
 // heldExample returns the text of e with HELD around each column, for an error. e may be nil.
 func (s *source) heldExample(e sql.Expr) string {
 	if !contains(s.isColumn, e) {
@@ -166,7 +173,10 @@ func (h *holdPlanner) splitWhere() error {
 	}
 	if tested := sql.TestedValue(and(where), func(r *sql.Ref) bool { return !q.src.perTable(r) }); tested != nil {
 		remedy := "Put the condition into its argument, as in IF(quality = 'good', kw, NULL)"
-		if h.name == "INCREASE" || h.name == "HELD" {
+		switch {
+		case len(h.heldBounds()) > 0:
+			remedy = "Choose among the windows or groups with HAVING, or put the condition into the argument of a held function"
+		case h.name == "INCREASE":
 			remedy = "Divide the time with PARTITION BY HELD(" + tested.Name + ", 1d), and choose among the groups with HAVING. " +
 				"To skip bad readings, write WHERE IF(quality = 'good', kwh, NULL) IS NOT NULL"
 		}
@@ -197,7 +207,12 @@ func (h *holdPlanner) addCalls(values []sql.Expr) (inFragment []sql.Expr, bound 
 			}
 		}
 	}
-	if bound, err = bindAggregates(h.env, h.q.src, plain); err != nil {
+	bound, err = bindAggregates(h.env, h.q.src, plain)
+	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.NotGrouped && len(h.heldBounds()) > 0 {
+		e.Text = "Not a single-group group function: outside an aggregate, a held state or key must be named whole, and exactly as in " +
+			"its clause: " + sql.Brief(withoutHeld(h.heldBounds()[0]))
+	}
+	if err != nil {
 		return nil, nil, err
 	}
 
@@ -266,7 +281,7 @@ func (h *holdPlanner) addCounter(call *exec.HeldCall, a *expr.Aggregate, c *sql.
 		return sql.UnsupportedUse("INCREASE of several columns with HELD", "add the INCREASE of each column")
 	case len(limits) > 0:
 		a.HoldLimit = h.ticks(limits[src.fieldOf(columns[0])])
-	case hasHeldState(h.q.Window) || contains(isHeldColumn, h.heldKeys...):
+	case len(h.heldBounds()) > 0:
 		return sql.UnsupportedUse("INCREASE without HELD beside a held state or key",
 			"a step would be spread over the pause before it. Say how long a reading stays true, as in INCREASE("+
 				src.heldExample(a.HeldArg)+"). For a meter that is polled, 1s spreads each step")

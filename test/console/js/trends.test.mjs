@@ -5,7 +5,7 @@ import { asResult } from '../../../node/api/console/assets/trends/export.js';
 import { parseLocalTime } from '../../../node/api/console/assets/trends/localtime.js';
 import { clearingProblem, clearingProblems, freeName } from '../../../node/api/console/assets/trends/rule.js';
 import { bridge, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
-import { parseView } from '../../../node/api/console/assets/trends/view.js';
+import { exceedsLimits, parseView } from '../../../node/api/console/assets/trends/view.js';
 
 process.env.TZ = 'Europe/Berlin';
 
@@ -68,4 +68,9 @@ test('a changed rule clears on the safe side too', () => {
 test('a fixed range is never live', () => {
   assert.equal(parseView('#trends?from=2026-01-01&to=2026-01-02&live=1').live, false);
   assert.equal(parseView('#trends?last=5m&live=1').live, true);
+});
+
+test('a link with too many fields is noticed', () => {
+  const link = (fields) => `#trends?db=d&table=t&tag.k=1&tag.k=1${Array.from({ length: fields }, (_, i) => `&field=f${i}`).join('')}`;
+  assert.deepEqual([8, 9].map((fields) => exceedsLimits(link(fields))), [false, true]);
 });

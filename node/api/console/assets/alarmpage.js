@@ -27,7 +27,7 @@ export function alarmsPage(root, signal) {
     try {
       const [listed, raised] = await refreshing(active, Promise.all([query('SHOW ALARM RULES'), activeAlarms()]));
       update(active, ruleNotices(listed), raised.length > 0 ? activeTable(raised) : note('None is active.'),
-        raised.length >= maxListedAlarms && notice('warn', `Only ${format.number(maxListedAlarms)} are listed, and more may be active.`));
+        raised.length >= maxListedAlarms && notice('warn', `Only the newest ${format.number(maxListedAlarms)} are listed, and more may be active.`));
       update(rules, ruleTable(listed, raised, actions));
       await showHistory(listed);
     } catch (error) {

@@ -22,7 +22,7 @@ import { barPoints, bridge, ratePoints } from './steps.js';
 /** @typedef {{ms: number, sql: string}} Width */
 /** @typedef {{range: Span, interval: Width, counter: {period?: Width & Period, restarts: boolean}}} Request */
 /** @typedef {{count: number, zeros: number, last: number}} Falls how often a counter fell, how often to 0, and when it last did */
-/** @typedef {{series: Series, readings: Span, start: number, windows: Window[]}} Part what a layer has of a series, from the reading start */
+/** @typedef {{series: Series, readings: Span, start: number, windows: Window[]}} Part of a series in a layer; start is a reading */
 
 const dayMs = 864e5;
 
@@ -186,8 +186,9 @@ class CounterReader {
     const layer = this.#layer;
     const { range, interval, counter } = this.#request;
     const column = this.#column;
-    const items = `INCREASE(${column}${this.restarts ? ', 0' : ''}) AS increase, COUNT(${column}) AS samples, ` +
-      `MIN(${column}) < FIRST(${column}) OR MAX(${column}) > LAST(${column}) AS falls, FIRST(${column}) AS earliest, LAST(${column}) AS latest`;
+    const items = `INCREASE(${column}${this.restarts ? ', 0' : ''}) AS increase, COUNT(${column}) AS samples,\n  ` +
+      `MIN(${column}) < FIRST(${column}) OR MAX(${column}) > LAST(${column}) AS falls,\n` +
+      `  FIRST(${column}) AS earliest, LAST(${column}) AS latest`;
 
     const needsNames = await layer.needsNames();
     const tables = needsNames && layer.named(parts.map(({ series }) => series.table));

@@ -14,7 +14,7 @@ import { Panel } from './panel.js';
 import { lastLiveRange, noteLive, notePaused, returnMinutes } from './pause.js';
 import { Picker } from './picker.js';
 import { listTables, naturalOrder, openSource, serverTime } from './source.js';
-import { fixedRange, holdTimes, lastNight, parseView, recentRanges, tableKey, viewHash, windowFor } from './view.js';
+import { exceedsLimits, fixedRange, holdTimes, lastNight, parseView, recentRanges, tableKey, viewHash, windowFor } from './view.js';
 
 const minPauseMs = 2000;
 const maxPauseMs = 60000;
@@ -40,7 +40,9 @@ export function trendsPage(root, signal) {
   const message = html('div', { tabindex: -1 });
   const charts = html('div.stack.charts', { tabindex: -1 });
   const caption = html('div');
-  const column = html('div.stack', null, toolbar.element, message, charts, caption);
+  const linkNotice = exceedsLimits(location.hash) &&
+    notice('warn', 'The link names more fields or tag values than a page can show, so the last ones are left out.');
+  const column = html('div.stack', null, toolbar.element, linkNotice, message, charts, caption);
   const fittingInterval = () => windowFor(range, Math.max(column.clientWidth - chartMarginPixels, minChartPixels));
   const selections = () => {
     const chosen = [...view.others, view].filter((selection) => selection.table);

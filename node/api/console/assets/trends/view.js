@@ -136,6 +136,18 @@ export function parseView(hash) {
   };
 }
 
+/**
+ * Reports whether a hash has more fields or tag values than its view can have.
+ *
+ * @param {string} hash
+ * @returns {boolean}
+ */
+export function exceedsLimits(hash) {
+  const choicesIn = (/** @type {string} */ text) =>
+    new Set([...new URLSearchParams(text.replace(/^[^?]*/, ''))].filter(([key]) => /^(\d+\.)?(field$|tag\.)/.test(key)).map(String)).size;
+  return choicesIn(hash) > choicesIn(viewHash(parseView(hash)));
+}
+
 /** Returns the hash of a view. Only database and table are required. */
 export function viewHash({ others = [], range, hold = defaultHold, live, ...current }) {
   const params = new URLSearchParams();
