@@ -152,7 +152,7 @@ func measureAdHoc(t *testing.T, r *report, sizes []int) {
 	inserts, csv := adHocData(tables, rows)
 	journalInserts, journalCSV := journalData(tables, journalRows)
 
-	dir, withDuck := t.TempDir(), *baseline == ""
+	dir, withDuck := t.TempDir(), true
 	if err := exec.CommandContext(t.Context(), "python3", "-c", "import duckdb").Run(); err != nil {
 		t.Logf("DuckDB is left out: import duckdb in python3: %v", err)
 		withDuck = false

@@ -103,9 +103,9 @@ func startPrometheus(t *testing.T) []*system {
 	})
 }
 
-// startPeer returns one system, or none if the program is missing or -baseline replaces it.
+// startPeer returns one system, or none if the program is missing.
 func startPeer(t *testing.T, name, program string, args func(data, address string) []string) []*system {
-	if *baseline != "" || program == "" {
+	if program == "" {
 		return nil
 	}
 	path, err := exec.LookPath(program)

@@ -17,10 +17,10 @@ import (
 var (
 	suiteList = flag.String("suites", "", "comma-separated suites for TestMeasure, such as devops:100x24; see README.md")
 	victoria  = flag.String("victoria", "victoria-metrics", "the VictoriaMetrics binary; empty leaves it out")
-	baseline  = flag.String("baseline", "", "a directory with another build of tnode, to measure in place of the peers")
+	baseline  = flag.String("baseline", "", "a directory with another build of tnode, to measure beside the peers")
 	influx    = flag.String("influx", "", "the influxd binary of InfluxDB 1, for the suite lines")
 	questDB   = flag.String("questdb", "", "the absolute path of the jar of QuestDB, for the suite devops")
-	only      = flag.String("only", "", "measure only the queries that match this regular expression")
+	only      = flag.String("only", "", "measure only the queries or shapes that match this regular expression")
 	budget    = flag.Duration("budget", time.Second, "time for each type of query; each runs between 3 and 101 times")
 	hold      = flag.Duration("hold", 0, "keep the servers running this long after each suite")
 )
