@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -71,6 +72,6 @@ func FuzzRecords(tf *testing.F) {
 		_, _ = parsePipeState(value)
 		_, _ = parseRollupState(value)
 		_, _ = parseTokens(value)
-		new(singleRows).decode(value, 2)
+		new(insertParts).decode(new(unpack.Checked(value)))
 	})
 }

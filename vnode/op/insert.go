@@ -95,23 +95,32 @@ func DecodeInsertTable(d *unpack.Reader) InsertTable {
 	return t
 }
 
-// CutSingleBlock reads the next table of an insert from src, if the table is referenced by id and has
-// exactly one block. It is a fast path: for any other table, or one with its own version, encoded is
-// nil and the caller must use DecodeInsertTable.
-func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
+// CutTableID is a fast path of DecodeInsertTable. It reads the header at the start of src, if the table is referenced
+// by ID, has no version of its own, and has 1 to 127 blocks. For any other table, blocks is zero.
+func CutTableID(src []byte) (table catalog.ObjectID, blocks int, rest []byte) {
 	if len(src) == 0 || src[0] != refID {
-		return 0, nil, nil
+		return 0, 0, nil
 	}
 	tableID, n := unpack.Uvarint(src[1:])
-	if n <= 0 || 1+n == len(src) || src[1+n] != 1 {
-		return 0, nil, nil
+	if tableID == 0 || n <= 0 || 1+n == len(src) || src[1+n] >= 0x80 {
+		return 0, 0, nil
 	}
-	encoded, rest = cutBlock(src[2+n:])
-	return catalog.ObjectID(tableID), encoded, rest
+	return catalog.ObjectID(tableID), int(src[1+n]), src[2+n:]
 }
 
-// cutBlock reads a length-prefixed block. encoded is nil if it is empty or truncated.
-func cutBlock(src []byte) (encoded, rest []byte) {
+// CutSingleBlock reads the next table of an insert from src, if CutTableID accepts it and it has exactly one
+// block. Otherwise encoded is nil, and the caller must use DecodeInsertTable.
+func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
+	table, blocks, rest := CutTableID(src)
+	if blocks != 1 {
+		return 0, nil, nil
+	}
+	encoded, rest = CutBlock(rest)
+	return table, encoded, rest
+}
+
+// CutBlock reads a length-prefixed block. encoded is nil if it is empty or truncated.
+func CutBlock(src []byte) (encoded, rest []byte) {
 	size, n := binary.Uvarint(src)
 	if n <= 0 || size == 0 || size > uint64(len(src)-n) {
 		return nil, nil
