@@ -85,6 +85,8 @@ type Table struct {
 	// LastChange is the last entry that changed the table or its rows, or zero if none has since the
 	// store was opened. It is not persisted, and is guarded by the store's lock.
 	LastChange id.Index
+	// HeadSlot saves the store a lookup of Series. It is guarded by the store's lock.
+	HeadSlot store.Slot
 }
 
 // neverWritten is Table.NewestWrite of a table without rows and range tombstones.

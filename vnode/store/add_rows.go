@@ -2,19 +2,19 @@ package store
 
 import (
 	"runtime"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file adds one row to each of many series. Most of that time is spent on cache and TLB misses:
-// for each row, one in the head's map, one in the memSeries and one in its tail. The processor overlaps
-// the misses of several rows only within a short loop, so each of these steps has a loop of its own.
+// This file adds single rows to many series. Most of that time is spent on cache and TLB misses: for each row,
+// one in the memSeries and one in its tail. The processor overlaps the misses of several rows only within a
+// short loop, so each of these steps has a loop of its own.
 
 // A SeriesRow is a block of a single row, with the series that it belongs to.
 type SeriesRow struct {
-	Series Series
+	Series Series // not zero
+	Slot   *Slot  // where the series was last found; AddRows updates it
 	Time   int64
 	Data   []byte
 }
@@ -24,23 +24,37 @@ const prefetchRows = 64
 
 // AddRows is equivalent to calling Add for each row, with the given version. The caller holds the lock.
 func (s *Store) AddRows(rows []SeriesRow, hlcTime hlc.Timestamp, origin id.Cluster, pack Packer) error {
+	s.pending.written = coverRows(s.pending.written, rows)
+
 	b := Block{Rows: 1, HLCTime: hlcTime, Origin: origin, MinHLCTime: hlcTime}
 	var series [prefetchRows]*memSeries
-	for chunk := range slices.Chunk(rows, prefetchRows) {
-		for i := range chunk {
-			series[i] = s.headSeries(chunk[i].Series)
-		}
+	for len(rows) > 0 {
+		chunk := rows[:min(len(rows), prefetchRows)]
+		rows = rows[len(chunk):]
+		s.findSeries(series[:len(chunk)], chunk)
 		prefetchTails(series[:len(chunk)])
 		for i := range chunk {
 			r := &chunk[i]
 			b.Series, b.First, b.Last, b.Size, b.Data = r.Series, r.Time, r.Time, len(r.Data), r.Data
-			s.pending.written = cover(s.pending.written, Span{r.Time, r.Time + 1})
 			if err := s.addTo(series[i], &b, pack); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// findSeries sets series[i] to the entry of rows[i] in the head, which it creates if necessary.
+func (s *Store) findSeries(series []*memSeries, rows []SeriesRow) {
+	for i := range rows {
+		r := &rows[i]
+		x := s.slots.at(*r.Slot)
+		if x == nil || x.series != r.Series {
+			x = s.headSeries(r.Series)
+			*r.Slot = x.slot
+		}
+		series[i] = x
+	}
 }
 
 // prefetchTails loads the memory that the next row of each tail will be written to. Go has no prefetch

@@ -161,7 +161,8 @@ func (s *Store) freeze() *generation {
 			garbage:  s.saved.garbage.with(p.index, p.garbage),
 		}
 		p.written, p.garbage = nil, nil
-		s.head, p.weight, p.decodedBytes, p.rows, p.urgent = head{}, 0, 0, 0, false
+		s.head, s.slots = head{}, nil
+		p.weight, p.decodedBytes, p.rows, p.urgent = 0, 0, 0, false
 	}
 	return s.frozen
 }

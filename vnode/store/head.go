@@ -32,16 +32,38 @@ type head map[Series]*memSeries
 // memSeries holds the unflushed blocks of one series. A shallow copy is a snapshot, because blocks
 // and tail are append-only while they are shared.
 type memSeries struct {
+	// A single row uses only these fields. They are adjacent to save a cache miss.
+	series        Series // series and slot are valid only in the current head
+	slot          Slot
+	rowsUntilPack int32 // rows until the tail is packed
+	tail          tail
+
 	blocks    []Block
-	tail      tail
 	olderSpan Span // covers all blocks but the last overlapLookback
 	// disorder is the most by which a block starts before the end of an earlier one.
 	// Invariant: blocks[i].Last <= blocks[j].First + disorder for all i < j.
 	disorder        uint64
-	rows            int   // in blocks
-	overlappingRows int   // in the blocks that overlapped earlier ones when they were added
-	rowsUntilPack   int32 // rows until the tail is packed
-	shared          bool  // a view references the tail
+	rows            int  // in blocks
+	overlappingRows int  // in the blocks that overlapped earlier ones when they were added
+	shared          bool // a view references the tail
+}
+
+// A Slot is the place of a series in the current head. A caller keeps it with its table, and so saves the cache misses
+// of a map. The store checks a Slot at each use, so any value is harmless, including one from an earlier head.
+type Slot uint32
+
+// slots holds the entries of the current head, in the order in which their series were added. An entry never moves.
+type slots []*[slabSlots]memSeries
+
+// slabSlots is the number of entries that are allocated together.
+const slabSlots = 16
+
+// at returns the entry in a slot, or nil if the slot is not allocated. An unused entry has the series zero.
+func (s slots) at(slot Slot) *memSeries {
+	if int(slot/slabSlots) >= len(s) {
+		return nil
+	}
+	return &s[slot/slabSlots][slot%slabSlots]
 }
 
 const (
@@ -79,7 +101,12 @@ func (s *Store) Add(b *Block, times []int64, pack Packer) error {
 func (s *Store) headSeries(series Series) *memSeries {
 	x := s.head[series]
 	if x == nil {
-		x = &memSeries{rowsUntilPack: firstTailRows(series)}
+		slot := Slot(len(s.head))
+		if slot%slabSlots == 0 {
+			s.slots = append(s.slots, new([slabSlots]memSeries))
+		}
+		x = s.slots.at(slot)
+		x.series, x.slot, x.rowsUntilPack = series, slot, firstTailRows(series)
 		s.head[series] = x
 	}
 	return x

@@ -13,7 +13,20 @@ import (
 // CheckInvariants returns an error for the first invariant that s violates. Only tests and simulators call
 // it. The caller holds the lock. It does no I/O, so flushes and compactions may be running.
 func (s *Store) CheckInvariants() error {
-	return cmp.Or(s.checkGenerations(), s.checkListedFiles(), s.checkObsolete(), s.head.check())
+	return cmp.Or(s.checkGenerations(), s.checkListedFiles(), s.checkObsolete(), s.head.check(), s.checkSlots())
+}
+
+// checkSlots checks that each series of the head is in its slot, and in no other. A row could otherwise enter another series.
+func (s *Store) checkSlots() error {
+	for series, x := range s.head {
+		if x.series != series || s.slots.at(x.slot) != x {
+			return fmt.Errorf("series %d is not in its slot %d", series, x.slot)
+		}
+	}
+	if len(s.slots) != (len(s.head)+slabSlots-1)/slabSlots {
+		return fmt.Errorf("the head has %d series in %d slabs", len(s.head), len(s.slots))
+	}
+	return nil
 }
 
 // checkGenerations checks that the files, the frozen head and the head follow each other in the log.

@@ -70,6 +70,7 @@ func (s *Store) replaceSeries(series Series, old *memSeries, merged memSeries) {
 		merged.add(&x.blocks[i])
 	}
 	merged.tail.addAfter(&x.tail, len(old.tail.bytes))
+	merged.series, merged.slot = x.series, x.slot
 	merged.rowsUntilPack, merged.shared = x.rowsUntilPack, true
 	*x = merged
 }

@@ -48,25 +48,33 @@ func (t *tail) add(b *Block) {
 		t.unordered = true
 	}
 	t.last, t.lastOffset, t.fragments = max(t.last, b.Last), uint32(len(t.bytes)), min(t.fragments+1, maxFragments)
-	t.reserve(rowHeaderBytes + len(b.Data))
+	at, size := len(t.bytes), rowHeaderBytes+len(b.Data)
+	if at+size > cap(t.bytes) {
+		t.grow(size)
+	}
 	if b.Rows > 1 || b.Origin != t.base.origin || b.MinHLCTime != b.HLCTime {
 		t.bytes = append(b.appendEntry(append(t.bytes, 0, 0), t.base), b.Data...)
 		return
 	}
-	dst := binary.LittleEndian.AppendUint16(t.bytes, uint16(b.Size))
-	dst = binary.LittleEndian.AppendUint64(dst, uint64(b.First))
-	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.HLCTime)), b.Data...)
+
+	t.bytes = t.bytes[:at+size]
+	row := t.bytes[at:]
+	binary.LittleEndian.PutUint16(row, uint16(b.Size))
+	binary.LittleEndian.PutUint64(row[2:], uint64(b.First))
+	binary.LittleEndian.PutUint64(row[10:], uint64(b.HLCTime))
+	copy(row[rowHeaderBytes:], b.Data)
 }
 
-// reserve grows the buffer for n more bytes. The first block gets no spare capacity, because many series receive no
+// grow enlarges the buffer for n more bytes. The first block gets no spare capacity, because many series receive no
 // second one. The buffer then grows to a few rows and doubles, because append would allocate a dozen
 // buffers for each series in each head. Large tails grow as append decides.
-func (t *tail) reserve(n int) {
+func (t *tail) grow(n int) {
 	const minBytes, maxDoubledBytes = 128, 4 << 10
-	size := len(t.bytes) + n
-	if size <= cap(t.bytes) || cap(t.bytes) > maxDoubledBytes {
+	if cap(t.bytes) > maxDoubledBytes {
+		t.bytes = slices.Grow(t.bytes, n)
 		return
 	}
+	size := len(t.bytes) + n
 	if len(t.bytes) > 0 {
 		size = max(size, minBytes, 2*cap(t.bytes))
 	}
