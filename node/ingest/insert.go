@@ -92,22 +92,19 @@ func (w *Writer) Allowance(s access.Session, admitted int64) memory.Allowance {
 	return w.memory.Allow(s.Account(), admitted)
 }
 
-// locate checks the session's rights, and returns the database and the vgroup of a table. request
-// describes the write in a permission error.
+// locate checks the session's rights, and returns the database of a table. request describes the write in a
+// permission error.
 func (w *Writer) locate(
 	ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion,
-) (_ *destination, _ *vgroupRoute, err error) {
-	dest := work.destination(cmp.Or(target.Table.Database, s.Database))
-	if dest == nil || !dest.allowed {
-		if dest, err = w.authorize(ctx, s, request, target, work); err != nil {
-			return nil, nil, err
-		}
+) (*destination, error) {
+	if dest := work.destination(cmp.Or(target.Table.Database, s.Database)); dest != nil && dest.allowed {
+		return dest, nil
 	}
-	return dest, w.routeOf(work, dest, target.Table.Name), nil
+	return w.authorize(ctx, s, request, target, work)
 }
 
-// resolve prepares the nth table of a write, before the caller parses its rows. It returns the results
-// of locate, and stores the table's schema and handle in work.tableRefs[n].
+// resolve prepares the nth table of a write, before the caller parses its rows. It returns the table's
+// database and vgroup, and stores the table's schema and handle in work.tableRefs[n].
 //
 // A retry keeps a schema that a leader has supplied during this write, either for this table
 // (ref.fetched) or for another table that had the same stale schema (ref.borrowed).
@@ -123,10 +120,11 @@ func (w *Writer) resolve(
 	}
 
 	ref := &work.tableRefs[n]
-	dest, vgroup, err := w.locate(ctx, s, request, target, work)
+	dest, err := w.locate(ctx, s, request, target, work)
 	if err != nil {
 		return nil, nil, err
 	}
+	vgroup := w.routeOf(work, dest, meta.ShardKeyOf(target.Table.Name))
 	ref.group = vgroup.group
 
 	if !ref.fetched && !ref.borrowed && !ref.stored {
@@ -202,12 +200,9 @@ func (w *Writer) authorize(
 	return &work.destinations[len(work.destinations)-1], nil
 }
 
-// routeOf returns the route to the vgroup that the table's name hashes to.
-func (w *Writer) routeOf(work *insertion, dest *destination, table string) *vgroupRoute {
-	shard := 0
-	if len(dest.db.Groups) > 1 {
-		shard = meta.Shard(table, len(dest.db.Groups))
-	}
+// routeOf returns the route to the vgroup of a table.
+func (w *Writer) routeOf(work *insertion, dest *destination, table meta.ShardKey) *vgroupRoute {
+	shard := table.Shard(len(dest.db.Groups))
 	r := &work.routes[dest.firstRoute+shard]
 	if r.group == 0 {
 		*r = vgroupRoute{group: dest.db.Groups[shard], batch: noBatch}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -36,9 +37,9 @@ type TableRows struct {
 	// TagsOmitted saves the cost of the tags of a child table that should exist. Such a write is not
 	// retried: if a table is missing, altered or moved, the caller must try again with the tags.
 	TagsOmitted bool
-	// Handle is nil, or a result of looking up Table on this host, which may be stale. With TagsOmitted
-	// and Rows, it sends the rows directly to their batch. A PartialError does not list such a table.
-	Handle *catalog.Table
+	// Handle is zero, or a result of looking up Table on this host. With TagsOmitted and Rows, it sends the
+	// rows directly to their batch. A PartialError does not list such a table.
+	Handle Handle
 
 	// Columns names the values of a row, and must include the timestamp column. If it is empty,
 	// a row has all columns in table order.
@@ -52,6 +53,17 @@ type TableRows struct {
 	Rows     *col.Rows
 	From, To int
 }
+
+// A Handle is a table that was found on this host, and may be stale. It has all that a write needs to route the table's
+// rows. Reading that from the table and from its name would take two cache misses.
+type Handle struct {
+	table  *catalog.Table
+	stable *catalog.Stable // of table
+	key    meta.ShardKey
+}
+
+// NewHandle returns the handle of t, whose name has the given key.
+func NewHandle(t *catalog.Table, key meta.ShardKey) Handle { return Handle{t, t.Stable, key} }
 
 // MaxWriteBytes bounds the size of one write; see TableRows.Bytes. It is the limit of an SQL statement.
 const MaxWriteBytes = sql.MaxStatement
@@ -125,13 +137,13 @@ func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string
 		var target typedTarget
 		n := 0 // counts the tableRefs
 		for t := range tables {
-			target.set(t)
 			switch {
 			case t.TagsOmitted && work.isRetry:
 				return fault.ErrSchemaChanged
 			case t.isResolved():
-				err = w.appendResolved(ctx, s, &target, t, work)
+				err = w.appendResolved(ctx, &s, &target, t, work)
 			default:
+				target.set(t)
 				err = w.copyTable(ctx, s, &target, t, work, n)
 				n++
 			}
@@ -145,32 +157,38 @@ func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string
 
 // isResolved reports whether t.Handle supplies all that resolve would look up.
 func (t *TableRows) isResolved() bool {
-	return t.TagsOmitted && t.Rows != nil && t.Handle != nil && t.Handle.IsChildOf(t.SuperTable)
+	return t.TagsOmitted && t.Rows != nil && t.Handle.stable != nil && t.Handle.stable.Name == t.SuperTable
 }
 
 // appendResolved appends the rows of a resolved table to their batch. If the handle is stale, the leader
 // looks the name up, and refuses a table with another schema.
-func (w *Writer) appendResolved(ctx context.Context, s access.Session, target *typedTarget, from *TableRows, work *insertion) error {
-	dest, r, err := w.locate(ctx, s, target, &target.Target, work)
-	if err != nil {
-		return err
-	}
+func (w *Writer) appendResolved(ctx context.Context, s *access.Session, target *typedTarget, from *TableRows, work *insertion) (err error) {
 	t := op.TableRows{
 		Table:      from.Table,
-		Handle:     from.Handle,
-		SchemaHash: from.Handle.Schema().Hash(),
+		Handle:     from.Handle.table,
+		SchemaHash: from.Handle.stable.Schema().Hash(),
 		Rows:       from.Rows,
 		From:       from.From,
 		To:         from.To,
 	}
-	ref := tableRef{target: tableTarget{target.Table, from.SuperTable}}
-	if err := w.checkBackfill(ctx, s, dest, &ref, &t); err != nil {
-		return err
+
+	// All tables of the write are in one database. Usually the account's rights are the same for all of them.
+	dest := work.destination(s.Database)
+	if dest == nil || !dest.allowed || dest.db.MaxBackfill != 0 {
+		target.set(from)
+		if dest, err = w.locate(ctx, *s, target, &target.Target, work); err != nil {
+			return err
+		}
+		ref := tableRef{target: tableTarget{target.Table, from.SuperTable}}
+		if err := w.checkBackfill(ctx, *s, dest, &ref, &t); err != nil {
+			return err
+		}
 	}
+
 	if err := work.checkFuture(dest, &t); err != nil {
 		return err
 	}
-	work.appendToBatch(r, &t)
+	work.appendToBatch(w.routeOf(work, dest, from.Handle.key), &t)
 	return nil
 }
 

@@ -49,8 +49,9 @@ type Batch struct {
 	chunkBytes int // the charge at which the chunk is stored
 
 	// The results of SetSeries.
-	current    chunkTable
-	currentErr error
+	current      *series
+	currentKnown bool // it is in the Writer's cache
+	currentErr   error
 
 	// See rounding.go.
 	rounds  bool // the unit of the request is finer than precision
@@ -72,7 +73,7 @@ func (b *Batch) Reject(position int, reason error) { b.reject(position, nil, rea
 
 // RejectCurrent is like Reject for a point of the series that SetSeries has selected.
 func (b *Batch) RejectCurrent(position int, reason error) {
-	b.reject(position, b.current.series, reason)
+	b.reject(position, b.current, reason)
 }
 
 func (b *Batch) reject(position int, s *series, reason error) {
@@ -102,13 +103,13 @@ func (b *Batch) Drop() { b.dropped++ }
 
 // SetSeries selects the series of the following points. If key is invalid, they are rejected.
 func (b *Batch) SetSeries(key []byte) {
-	if s := b.w.known.get(b.protocol, key); s != nil {
-		b.current, b.currentErr = chunkTable{series: s, exists: true}, nil
-	} else if s := b.chunk.newSeries[string(key)]; s != nil {
-		b.current, b.currentErr = chunkTable{series: s}, nil
-	} else {
-		s, err := newSeries(b.protocol, key)
-		b.current, b.currentErr = chunkTable{series: s}, err
+	b.current, b.currentErr = b.w.known.get(b.protocol, key), nil
+	b.currentKnown = b.current != nil
+	if b.current == nil {
+		b.current = b.chunk.newSeries[string(key)]
+	}
+	if b.current == nil {
+		b.current, b.currentErr = newSeries(b.protocol, key)
 	}
 }
 
@@ -133,7 +134,7 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 			b.rounds = true
 			b.chunk.addCut(ts - p.time*int64(to/unit))
 		}
-		b.chunk.add(b.current, p, fields)
+		b.chunk.add(b.current, b.currentKnown, p, fields)
 	}
 	if err != nil {
 		b.RejectCurrent(position, err)
@@ -219,37 +220,42 @@ func (b *Batch) flush() error {
 // if its table is missing there, or has lost a tag to DROP TAG. The leader then restores that value.
 // An unknown series sends no tags if its table is there. After a failover, all series are unknown.
 func (b *Batch) resolveTables() {
-	tables, finders := b.chunk.tables, map[id.Group]*catalog.Finder{}
-	for i := range tables {
-		t := &tables[i]
-		g := route.ShardOf(t.table, b.db.Groups)
-		finder, ok := finders[g]
-		if !ok {
-			if v := b.localReplica(g); v != nil {
-				finder = new(v.Finder())
+	finders := make([]*catalog.Finder, len(b.db.Groups)) // by shard; nil if this host has no replica
+	asked := make([]bool, len(finders))
+	for i := range b.chunk.tables {
+		t := &b.chunk.tables[i]
+		shard := t.shardKey.Shard(len(finders))
+		if !asked[shard] {
+			asked[shard] = true
+			if v := b.localReplica(b.db.Groups[shard]); v != nil {
+				finders[shard] = new(v.Finder())
 			}
-			finders[g] = finder
 		}
-		t.finder, t.local = finder, t.handle.Load()
+		if finders[shard] != nil {
+			b.resolveTable(t, finders[shard])
+		}
+	}
+}
+
+// resolveTable implements resolveTables for a table whose vgroup has a replica on this host.
+func (b *Batch) resolveTable(t *chunkTable, finder *catalog.Finder) {
+	handle := t.handle.Load()
+	found := finder.Table(t.table, handle)
+	if found != handle {
+		t.handle.Store(found)
+	}
+	if found == nil {
+		t.exists = false
+		return
 	}
 
-	for i := range tables { // in a short loop, the processor overlaps the cache misses
-		t := &tables[i]
-		if t.finder == nil {
-			t.local = nil
-			continue
-		}
-		if found := t.finder.Table(t.table, t.local); found != t.local {
-			t.local = found
-			t.handle.Store(found)
-		}
-		switch {
-		case t.local == nil, len(t.local.Schema().LostTagValues(t.local)) > 0:
-			t.exists = false
-		case !t.exists && t.local.IsChildOf(t.superTable):
-			t.exists = true
-			b.w.known.put(t.series)
-		}
+	t.local = ingest.NewHandle(found, t.shardKey)
+	switch {
+	case len(found.Schema().LostTagValues(found)) > 0:
+		t.exists = false
+	case !t.exists && found.IsChildOf(t.superTable):
+		t.exists = true
+		b.w.known.put(t.series)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestChunkListsEachTableOnce(t *testing.T) {
 	const tables = 10_000
 	for i := range 2 * tables {
 		n := i % tables
-		c.add(chunkTable{series: &series{key: fmt.Sprint(i), table: fmt.Sprint(n), tableHash: uint32(n / 2 * 7919)}}, point{}, nil)
+		c.add(&series{key: fmt.Sprint(i), table: fmt.Sprint(n), tableHash: uint32(n / 2 * 7919)}, false, point{}, nil)
 		if got := c.points[i].tableIndex; int(got) != n {
 			t.Fatalf("point %d has table %d, want %d", i, got, n)
 		}
@@ -116,7 +116,7 @@ func TestLayoutsAreReused(t *testing.T) {
 	write := func() *col.Rows {
 		for i := range fields {
 			l, _ := c.layoutOf(fields[i])
-			c.add(chunkTable{series: s, exists: true}, point{layout: l}, fields[i])
+			c.add(s, true, point{layout: l}, fields[i])
 		}
 		points := c.groupByTable()
 		c.nextWrite(points, math.MaxInt)
@@ -147,7 +147,7 @@ func TestWriteHasRunsWithinItsLimit(t *testing.T) {
 	}{{a, "x"}, {b, "x"}, {a, "x"}, {a, "y"}, {b, "x"}} {
 		fields := []Field{{Key: []byte(p.field), Type: col.TypeBigInt, Bits: uint64(i)}}
 		l, _ := c.layoutOf(fields)
-		c.add(chunkTable{series: p.series, exists: true}, point{layout: l}, fields)
+		c.add(p.series, true, point{layout: l}, fields)
 	}
 	points := c.groupByTable()
 	const all = 5*2*valueBytes + 3*len("a")

@@ -66,16 +66,20 @@ type point struct {
 // A chunkTable is a child table with points in a chunk.
 type chunkTable struct {
 	*series
-	finder *catalog.Finder // of this host's replica of its vgroup, or nil
-	local  *catalog.Table  // in that replica, or nil; see Batch.resolveTables
-	exists bool            // it is assumed to exist, so its tags are not sent
-	points int
+	tableName // a copy, so that the later steps of a write do not read the series
 
+	local      ingest.Handle // in this host's replica of its vgroup, or zero; see Batch.resolveTables
 	superTable string
-	confirmed  bool     // the table was seen as a child of superTable
-	tagNames   []string // nil stands for the exact names
+	fittedTags *fittedTags // nil stands for the exact names and types
+	points     int32
+	exists     bool // it is assumed to exist, so its tags are not sent
+	confirmed  bool // the table was seen as a child of superTable
+}
 
-	varcharTags []int // the indexes of its tags that are VARCHAR in superTable; set with tagNames
+// fittedTags describes the tags of a table as its super table has them.
+type fittedTags struct {
+	names    []string
+	varchars []int // the indexes of those that are VARCHAR
 }
 
 // A layout is a list of fields that many points share.
@@ -242,20 +246,19 @@ func repeatedKeys(fields []Field) (repeated col.Bitmap) {
 	return repeated
 }
 
-// add appends a point of t. p must have its time, layout and position.
-func (c *chunk) add(t chunkTable, p point, fields []Field) {
+// add appends a point of s. exists says that s is a known series. p must have its time, layout and position.
+func (c *chunk) add(s *series, exists bool, p point, fields []Field) {
 	if 2*len(c.tables) >= len(c.byName) {
 		c.growByName()
 	}
-	slot := c.slotOf(t.series)
+	slot := c.slotOf(&s.tableName)
 	if *slot == 0 {
-		t.superTable = t.exactName
-		c.tables = append(c.tables, t)
+		c.tables = append(c.tables, chunkTable{series: s, tableName: s.tableName, superTable: s.exactName, exists: exists})
 		*slot = int32(len(c.tables))
 		c.memory.Charge(alloc.Size[chunkTable](1))
-		if !t.exists {
-			c.memory.Charge(t.bytes())
-			c.newSeries[t.key] = t.series
+		if !exists {
+			c.memory.Charge(s.bytes())
+			c.newSeries[s.key] = s
 		}
 	}
 
@@ -276,15 +279,15 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 	c.memory.Charge(2 * (alloc.Size[point](1) + int64(p.bytes))) // groupByTable and nextWrite copy it
 }
 
-// slotOf returns the slot of byName that has the table of s, or else the free slot for it. With hashes that
+// slotOf returns the slot of byName that has a table, or else the free slot for it. With hashes that
 // are known already, linear probing takes a fraction of the time of a map.
-func (c *chunk) slotOf(s *series) *int32 {
-	for at := s.tableHash; ; at++ {
+func (c *chunk) slotOf(name *tableName) *int32 {
+	for at := name.tableHash; ; at++ {
 		slot := &c.byName[at&uint32(len(c.byName)-1)]
 		if *slot == 0 {
 			return slot
 		}
-		if other := c.tables[*slot-1].series; other.tableHash == s.tableHash && other.table == s.table {
+		if other := &c.tables[*slot-1]; other.tableHash == name.tableHash && other.table == name.table {
 			return slot
 		}
 	}
@@ -295,7 +298,7 @@ func (c *chunk) growByName() {
 	const minSlots = 4096 // enough for the default batches of Telegraf and Prometheus
 	c.byName = append(c.byName[:0], make([]int32, max(minSlots, 4*len(c.byName)))...)
 	for i := range c.tables {
-		*c.slotOf(c.tables[i].series) = int32(i + 1)
+		*c.slotOf(&c.tables[i].tableName) = int32(i + 1)
 	}
 }
 
@@ -304,7 +307,10 @@ func (c *chunk) text(value uint64) []byte { return c.texts[value>>32:][:uint32(v
 
 // groupByTable returns the points after a stable counting sort by table.
 func (c *chunk) groupByTable() []point {
-	next := make([]int, len(c.tables))
+	if len(c.points) == len(c.tables) { // each table has one point
+		return c.points
+	}
+	next := make([]int32, len(c.tables))
 	for i := 1; i < len(next); i++ {
 		next[i] = next[i-1] + c.tables[i-1].points
 	}
@@ -384,9 +390,9 @@ func (t *chunkTable) describe(rows *ingest.TableRows) {
 		return
 	}
 	rows.TagNames, rows.TagValues = t.tags()
-	if t.tagNames != nil {
-		rows.TagNames = t.tagNames
-		for _, i := range t.varcharTags {
+	if t.fittedTags != nil {
+		rows.TagNames = t.fittedTags.names
+		for _, i := range t.fittedTags.varchars {
 			rows.TagValues[i].Type = col.TypeVarchar
 		}
 		return

@@ -96,10 +96,10 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 		c.fitted = append(c.fitted, l)
 	}
 	if tagNames != nil {
-		table.tagNames, table.varcharTags = tagNames, nil
+		table.fittedTags = &fittedTags{names: tagNames}
 		for i, tag := range tags {
 			if tag.Type == col.TypeVarchar {
-				table.varcharTags = append(table.varcharTags, i)
+				table.fittedTags.varchars = append(table.fittedTags.varchars, i)
 			}
 		}
 	}

@@ -1,5 +1,7 @@
 package catalog
 
+import "hash/maphash"
+
 // A lookup by name takes the catalog's lock and several cache misses. A writer therefore looks a table up
 // once, and then passes the result along with the name, as a handle. A collector's series keeps its handle
 // between requests. An INSERT has only names, but usually in the order of the previous one, so each table
@@ -49,6 +51,18 @@ func (c *Catalog) Unlink() {
 	for _, t := range c.tables {
 		t.next.Store(nil)
 	}
+}
+
+// nameSeed is random, so that a client cannot choose names whose hashes collide.
+var nameSeed = maphash.MakeSeed()
+
+// HashName returns the hash of a table's name, which is valid only in this process. handle is as for Finder.Table.
+// It saves the cache miss of reading the name.
+func HashName(name string, handle *Table) uint32 {
+	if handle != nil && handle.nameHash != 0 {
+		return handle.nameHash
+	}
+	return uint32(maphash.String(nameSeed, name))
 }
 
 // A Finder looks up the tables of one statement. It belongs to one goroutine. Any number of them may run

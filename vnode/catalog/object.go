@@ -209,6 +209,7 @@ func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 		Series:      store.Series(of),
 		History:     o.History,
 		NewestWrite: neverWritten,
+		nameHash:    HashName(o.Name, nil),
 	}
 	if stable == nil {
 		t.schema.Store(o.Schema)

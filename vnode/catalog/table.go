@@ -87,6 +87,7 @@ type Table struct {
 	LastChange id.Index
 	// HeadSlot saves the store a lookup of Series. It is guarded by the store's lock.
 	HeadSlot store.Slot
+	nameHash uint32 // see HashName; zero if it is not known
 }
 
 // neverWritten is Table.NewestWrite of a table without rows and range tombstones.
@@ -103,6 +104,8 @@ func (t *Table) Clone() *Table {
 		Series:  t.Series,
 		tags:    t.tags,
 		History: t.History,
+
+		nameHash: t.nameHash,
 	}
 	c.schema.Store(t.schema.Load())
 	return c

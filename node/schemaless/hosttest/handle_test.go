@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -247,7 +248,7 @@ func TestLeaderChecksStaleHandle(t *testing.T) {
 				rows := col.NewRows(handle.Schema().Live(), 1)
 				rows.Timestamps, rows.Columns[0].Floats = []int64{linesTime.UnixMilli()}, []float64{7}
 				_, err := services.Writer.WriteAll(t.Context(), access.Session{User: "root"}, "d", 100, slices.Values([]*ingest.TableRows{
-					{Table: name, SuperTable: superTable, TagsOmitted: true, Handle: handle, Rows: rows, To: 1},
+					{Table: name, SuperTable: superTable, TagsOmitted: true, Handle: ingest.NewHandle(handle, meta.ShardKeyOf(name)), Rows: rows, To: 1},
 				}))
 				return err
 			}
