@@ -116,6 +116,10 @@ func (c *Catalog) linkLocked(previous, next *Table) {
 	}
 }
 
+// maxCorrections limits the predictions that one LookupAll replaces. If the order changes with every statement, they are
+// of no use, and each costs as much as a lookup.
+const maxCorrections = 64
+
 // LookupAll sets tables[i] to Lookup(ids[i]). It follows the predictions up to the first wrong one. The
 // remaining steps have a loop each, so that the processor overlaps their cache misses.
 func (c Editor) LookupAll(tables []*Table, ids []ObjectID) {
@@ -125,12 +129,16 @@ func (c Editor) LookupAll(tables []*Table, ids []ObjectID) {
 	tables[0] = c.Lookup(ids[0])
 	found := 1
 	for ; found < len(ids); found++ {
-		t := tables[found-1].successor()
+		t := tables[found-1]
+		if ids[found] != ids[found-1] {
+			t = t.successor()
+		}
 		if !c.isCurrent(t) || t.ID != ids[found] {
 			break
 		}
 		tables[found] = t
 	}
+
 	for i := found; i < len(ids); i++ {
 		tables[i] = c.byID[ids[i]]
 	}
@@ -138,6 +146,9 @@ func (c Editor) LookupAll(tables []*Table, ids []ObjectID) {
 		tables[i] = visible(tables[i])
 	}
 	for i := found; i < len(ids); i++ {
-		c.linkLocked(tables[i-1], tables[i])
+		previous := tables[i-1]
+		if previous != tables[i] && (i-found < maxCorrections || previous.successor() == nil) {
+			c.linkLocked(previous, tables[i])
+		}
 	}
 }
