@@ -48,6 +48,8 @@ type Batch struct {
 	chunk      *chunk
 	chunkBytes int // the charge at which the chunk is stored
 
+	finder seriesFinder
+
 	// The results of SetSeries.
 	current      *series
 	currentKnown bool // it is in the Writer's cache
@@ -103,7 +105,7 @@ func (b *Batch) Drop() { b.dropped++ }
 
 // SetSeries selects the series of the following points. If key is invalid, they are rejected.
 func (b *Batch) SetSeries(key []byte) {
-	b.current, b.currentErr = b.w.known.get(b.protocol, key), nil
+	b.current, b.currentErr = b.finder.find(&b.w.known, b.protocol, key), nil
 	b.currentKnown = b.current != nil
 	if b.current == nil {
 		b.current = b.chunk.newSeries[string(key)]

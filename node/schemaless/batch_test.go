@@ -3,6 +3,7 @@ package schemaless
 import (
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -44,10 +45,68 @@ func TestSeriesCacheIsBounded(t *testing.T) {
 	for i := range 100 {
 		c.put(&series{key: fmt.Sprintf("%02d", i)})
 	}
-	last := c.get(nil, []byte("99"))
-	foreign := c.get(&Protocol{}, []byte("99"))
+	last := c.get(nil, []byte("99"), nil)
+	foreign := c.get(&Protocol{}, []byte("99"), nil)
 	if len(c.byKey) != 10 || last == nil || foreign != nil {
 		t.Errorf("got %v, want 10 series of one protocol, including the last", c.byKey)
+	}
+}
+
+// A finder agrees with the map while series are evicted, and while their order changes.
+func TestSeriesFinderMatchesCache(t *testing.T) {
+	const keys = 300
+	random, other := rand.New(rand.NewPCG(1, 2)), &Protocol{}
+	c := newCache((keys - 10) * (&series{key: "000"}).bytes())
+	order := random.Perm(keys)
+	var all []*series
+	for range 200 {
+		if random.IntN(20) == 0 {
+			order = random.Perm(keys)
+		}
+		var f seriesFinder
+		for _, n := range order {
+			var p *Protocol
+			if random.IntN(100) == 0 {
+				p = other
+			}
+			key := fmt.Appendf(nil, "%03d", n)
+			got, want := f.find(&c, p, key), c.get(p, key, nil)
+			if got != want {
+				t.Fatalf("key %s: got %p, want %p", key, got, want)
+			}
+			if got == nil {
+				all = append(all, &series{protocol: p, key: string(key)})
+				c.put(all[len(all)-1])
+			}
+		}
+	}
+
+	for _, s := range all {
+		if c.byKey[s.key] != s && s.next.Load() != nil {
+			t.Fatalf("the evicted series %s keeps its successor in memory", s.key)
+		}
+	}
+}
+
+func TestSeriesFinderLearnsANewOrder(t *testing.T) {
+	const keys = 1000
+	c, random := newCache(math.MaxInt), rand.New(rand.NewPCG(1, 2))
+	for n := range keys {
+		c.put(&series{key: fmt.Sprint(n)})
+	}
+	for _, requests := range []int{1, missPeriod / triedMisses} { // the first order takes one request
+		order := random.Perm(keys)
+		for range requests {
+			var f seriesFinder
+			for _, n := range order {
+				f.find(&c, nil, fmt.Append(nil, n))
+			}
+		}
+		for i := 1; i < keys; i++ {
+			if c.byKey[fmt.Sprint(order[i-1])].next.Load() != c.byKey[fmt.Sprint(order[i])] {
+				t.Fatalf("after %d requests, series %d of the request is not predicted", requests, i)
+			}
+		}
 	}
 }
 
@@ -86,7 +145,7 @@ func TestSeriesCacheEvictsDroppedTables(t *testing.T) {
 		}
 	}
 	for n := total - live + 1; n <= total; n++ {
-		if c.get(nil, fmt.Append(nil, n)) == nil {
+		if c.get(nil, fmt.Append(nil, n), nil) == nil {
 			t.Fatalf("series %d was evicted, although it has a table and the cache is not full", n)
 		}
 	}
