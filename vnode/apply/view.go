@@ -121,13 +121,18 @@ func (v *LiveView) OpenQuery(q *scan.Query) (*scan.Snapshot, error) {
 	// The tables are looked up without the store's lock, and again if Apply has changed the catalog
 	// in the meantime.
 	before := v.catalogChanges.Load()
-	r := v.resolve(q)
+	r, slots := v.resolve(q), make([]store.Slot, len(q.Tables))
 	v.store.Lock()
 	if v.catalogChanges.Load() != before {
 		r = v.resolve(q)
 	}
+	for i, t := range r.Tables {
+		if t != nil {
+			slots[i] = t.HeadSlot
+		}
+	}
 	r.Span, r.MaxBlockSpan = v.cfg.VisibleRange(v.Applied(), q.Range), v.cfg.Window(v.Applied())
-	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), q.Tables), r.Span)
+	r.View = v.store.ViewAt(catalog.SeriesOf(v.store.Records(), q.Tables), slots, r.Span)
 	v.store.Unlock()
 	if err := r.SelectColumns(q.Name, q.SchemaHash, q.Columns); err != nil {
 		r.View.Close()
@@ -145,7 +150,7 @@ func (v *LiveView) resolve(q *scan.Query) *scan.Snapshot {
 		r.Schema = s.Schema()
 	}
 	for i, listed := range q.Tables {
-		if t := v.catalog.TableByID(listed.ID); t != nil && t.Schema() == r.Schema {
+		if t := v.catalog.Refresh(listed); t != nil && t.Schema() == r.Schema {
 			r.Tables[i] = t
 		}
 	}

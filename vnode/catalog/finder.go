@@ -44,6 +44,14 @@ func (c *Catalog) isCurrent(t *Table) bool {
 	return t != nil && t.indexedIn.Load() == c.identity && !t.Hidden()
 }
 
+// Refresh returns the same result as TableByID for the ID of t. If t is current, that takes no lock and no lookup.
+func (c *Catalog) Refresh(t *Table) *Table {
+	if c.isCurrent(t) {
+		return t
+	}
+	return c.TableByID(t.ID)
+}
+
 // Unlink keeps the handles of a catalog that is no longer used from holding its other tables in memory.
 func (c *Catalog) Unlink() {
 	c.mu.RLock()

@@ -87,6 +87,9 @@ func checkFinder(t *testing.T, f *Finder, name string, handles []*Table) {
 		if got := f.Table(name, handle); got != want {
 			t.Fatalf("table %s with handle %p: got %p, want %p", name, handle, got, want)
 		}
+		if handle != nil && f.catalog.Refresh(handle) != f.catalog.TableByID(handle.ID) {
+			t.Fatalf("table %s with handle %p: Refresh differs from TableByID", name, handle)
+		}
 	}
 	if want != nil && f.Table("no such name", want) != want {
 		t.Fatalf("table %s: a valid handle did not replace the lookup", name)

@@ -48,12 +48,11 @@ func (s *Store) AddRows(rows []SeriesRow, hlcTime hlc.Timestamp, origin id.Clust
 func (s *Store) findSeries(series []*memSeries, rows []SeriesRow) {
 	for i := range rows {
 		r := &rows[i]
-		x := s.slots.at(*r.Slot)
-		if x == nil || x.series != r.Series {
-			x = s.headSeries(r.Series)
-			*r.Slot = x.slot
+		series[i] = s.slots.find(r.Series, *r.Slot)
+		if series[i] == nil {
+			series[i] = s.headSeries(r.Series)
+			*r.Slot = series[i].slot
 		}
-		series[i] = x
 	}
 }
 

@@ -58,12 +58,15 @@ type slots []*[slabSlots]memSeries
 // slabSlots is the number of entries that are allocated together.
 const slabSlots = 16
 
-// at returns the entry in a slot, or nil if the slot is not allocated. An unused entry has the series zero.
-func (s slots) at(slot Slot) *memSeries {
-	if int(slot/slabSlots) >= len(s) {
+// at returns the entry in an allocated slot. An unused one has the series zero.
+func (s slots) at(slot Slot) *memSeries { return &s[slot/slabSlots][slot%slabSlots] }
+
+// find returns the entry of a series if it is in the given slot, and otherwise nil.
+func (s slots) find(series Series, slot Slot) *memSeries {
+	if int(slot/slabSlots) >= len(s) || s.at(slot).series != series {
 		return nil
 	}
-	return &s[slot/slabSlots][slot%slabSlots]
+	return s.at(slot)
 }
 
 const (
@@ -249,8 +252,9 @@ var headCopies = sync.Pool{New: func() any { return &headCopy{head: head{}, pool
 
 const minPooledSeries, maxPooledSeries = 32, 2048
 
-// copyHead copies the given series of the head, or all if series is nil. The caller holds the lock.
-func (s *Store) copyHead(series []Series) (c *headCopy) {
+// copyHead copies the given series of the head, or all if series is nil. slots is as for ViewAt.
+// The caller holds the lock.
+func (s *Store) copyHead(series []Series, slots []Slot) (c *headCopy) {
 	n := len(s.head)
 	if series != nil {
 		n = min(n, len(series))
@@ -272,8 +276,15 @@ func (s *Store) copyHead(series []Series) (c *headCopy) {
 			share(key, x)
 		}
 	}
-	for _, key := range series {
-		if x := s.head[key]; x != nil {
+	for i, key := range series {
+		var x *memSeries
+		if i < len(slots) {
+			x = s.slots.find(key, slots[i])
+		}
+		if x == nil {
+			x = s.head[key]
+		}
+		if x != nil {
 			share(key, x)
 		}
 	}

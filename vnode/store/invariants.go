@@ -19,7 +19,7 @@ func (s *Store) CheckInvariants() error {
 // checkSlots checks that each series of the head is in its slot, and in no other. A row could otherwise enter another series.
 func (s *Store) checkSlots() error {
 	for series, x := range s.head {
-		if x.series != series || s.slots.at(x.slot) != x {
+		if s.slots.find(series, x.slot) != x {
 			return fmt.Errorf("series %d is not in its slot %d", series, x.slot)
 		}
 	}

@@ -32,7 +32,10 @@ type View struct {
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
 // holds the store's lock.
-func (s *Store) View(series []Series, span Span) *View {
+func (s *Store) View(series []Series, span Span) *View { return s.ViewAt(series, nil, span) }
+
+// ViewAt is like View, but first looks for series[i] in slots[i], if the caller has one.
+func (s *Store) ViewAt(series []Series, slots []Slot, span Span) *View {
 	v := &View{
 		Records:     s.records.Snapshot(),
 		store:       s,
@@ -41,7 +44,7 @@ func (s *Store) View(series []Series, span Span) *View {
 		losses:      s.losses,
 		columnTimes: s.columnTimes,
 	}
-	v.headCopy = s.copyHead(series)
+	v.headCopy = s.copyHead(series, slots)
 	v.heads = []head{v.headCopy.head}
 	if s.frozen != nil {
 		v.heads = append(v.heads, s.frozen.head)
