@@ -185,15 +185,21 @@ func (c shape) measure(t *testing.T, r *report, values int) {
 	requests := c.requests(1 + rounds)
 	systems := c.start(t, requests[0])
 
-	cpuBefore, elapsed := make([]float64, len(systems)), make([]time.Duration, len(systems))
+	cpu, elapsed := make([]float64, len(systems)), make([]time.Duration, len(systems))
 	for i, s := range systems {
-		cpuBefore[i] = sum(s.cpuSeconds())
+		cpu[i] = -sum(s.cpuSeconds())
 	}
 	all := slices.Concat(requests[1:]...)
 	for bodies := range slices.Chunk(all, (len(all)+turns-1)/turns) {
 		for i, s := range systems {
 			elapsed[i] += c.send(s, bodies)
 		}
+	}
+	for _, s := range systems {
+		s.settle()
+	}
+	for i, s := range systems {
+		cpu[i] += sum(s.cpuSeconds())
 	}
 
 	table, rows := "plant", (1+rounds)*c.series
@@ -204,10 +210,11 @@ func (c shape) measure(t *testing.T, r *report, values int) {
 		rows *= c.values
 	}
 	for i, s := range systems {
-		s.settle()
+		// The stop causes the last flush. The time for which a system has waited for the restarts of the others does not count.
 		_, peak := s.memoryMB()
-		cpu := s.flush() - cpuBefore[i] // includes the last flush, which the stop causes
-		r.add(c.name+": CPU of all hosts per value, ns", s, cpu/float64(values)*1e9)
+		cpu[i] -= sum(s.cpuSeconds())
+		cpu[i] += s.flush()
+		r.add(c.name+": CPU of all hosts per value, ns", s, cpu[i]/float64(values)*1e9)
 		r.add(c.name+": values/s", s, float64(values)/elapsed[i].Seconds())
 		r.add(c.name+": peak memory of a host, MB", s, slices.Max(peak))
 		s.checkCount(table, rows)
