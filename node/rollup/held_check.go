@@ -62,9 +62,12 @@ func alignMeans(q *sql.Select) error {
 			return nil
 		})
 		if mayBeNull {
+			remedy := "Store two means, such as HELD_AVG(IF(kw > 5, kw, 0), 1h) and HELD_AVG(kw > 5, 1h), and divide them in the query"
+			if c.Name == sql.HeldTotal {
+				remedy = "Write 0 instead, as in HELD_TOTAL(IF(kw > 5, kw, 0), 1h)"
+			}
 			return sql.UnsupportedInStream(strings.ToUpper(c.Name)+" of an expression with NULL",
-				"the previous result would be held through that time. "+
-					"Store two means, such as HELD_AVG(IF(kw > 5, kw, 0), 1h) and HELD_AVG(kw > 5, 1h), and divide them in the query")
+				"the previous result would be held through that time. "+remedy)
 		}
 
 		// IF(kw > 5, kw, 0) would be 0 in a row that has only other columns. The planner reports an invalid x later.

@@ -219,7 +219,10 @@ func (d *divider) passTo(ctx context.Context, ts int64) error {
 		// If nothing is known, nothing can become known before the next row.
 		end := ts
 		if d.isEntered {
-			end = min(end, d.windowEnd(), d.clock.end)
+			end = min(end, d.windowEnd())
+			if slices.ContainsFunc(d.bounds, d.followsClock) || slices.ContainsFunc(d.carriers, d.followsClock) {
+				end = min(end, d.clock.end)
+			}
 			for _, v := range d.values {
 				if v.until > d.at {
 					end = min(end, v.until)
@@ -238,15 +241,18 @@ func (d *divider) passTo(ctx context.Context, ts int64) error {
 	return nil
 }
 
+// followsClock reports whether the clock can change the value of c, which may be nil, after d.at.
+func (d *divider) followsClock(c *carrier) bool {
+	return c != nil && len(c.Clocks) > 0 && d.at < c.lapse()
+}
+
 // mayKnow reports whether the time from d.at to the next row may contribute to the result.
 func (d *divider) mayKnow() bool {
 	if d.at >= d.Holding.Span.To {
 		return false
 	}
 	for i, f := range d.followers {
-		c := d.carriers[i]
-		mayChangeByClock := c != nil && len(c.Clocks) > 0 && d.at < c.lapse()
-		if mayChangeByClock || f.MayKnow(d.at, d.isTail) {
+		if d.followsClock(d.carriers[i]) || f.MayKnow(d.at, d.isTail) {
 			return true
 		}
 	}

@@ -207,6 +207,9 @@ func (p *planner) aggregateInput(
 	}
 
 	isDivided := holding != nil && holding.Division != nil
+	if isDivided && grid != nil && grid.Overlaps() {
+		return nil, nil, sql.Unsupported("HELD with SLIDING")
+	}
 	inSequence := q.Window != nil && grid == nil && !isDivided
 	partial := q.src.table != nil && !inSequence && !isDivided && mergeable(bound)
 	groups := route.GroupsOfRows

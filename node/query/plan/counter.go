@@ -110,10 +110,14 @@ func (s *source) checkReading(x sql.Expr) error {
 	columns := s.columnsIn(x)
 	for _, column := range columns {
 		if len(columns) > 1 && len(values.exprs) > 0 && values.index(column) < 0 {
+			good := "IF(condition, " + sql.Brief(values.exprs[0]) + ", NULL)"
+			if choice := choiceOf(x); choice != nil && sql.Equal(choice.Else, &sql.Literal{}) {
+				good = sql.Brief(x)
+			}
 			return sql.UnsupportedUse("INCREASE with a condition on the column "+sql.Brief(column), fmt.Sprintf(
 				"the step to the next reading would bridge the excluded time. For the gain in each state, select INCREASE(HELD(%[1]s, 1h)) "+
 					"with PARTITION BY HELD(%[2]s, 1d). To skip bad readings, select INCREASE(%[1]s) with WHERE %[3]s IS NOT NULL",
-				sql.Brief(values.exprs[0]), sql.Brief(column), sql.Brief(x)))
+				sql.Brief(values.exprs[0]), sql.Brief(column), good))
 		}
 	}
 	return nil

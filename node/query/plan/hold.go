@@ -169,7 +169,7 @@ func (h *holdPlanner) splitWhere() error {
 
 	if contains(q.src.isTime, where...) {
 		return sql.UnsupportedUse(h.name+" with a condition on time that is not one range",
-			"put the condition into its argument, as in IF(WEEKDAY(ts) >= 5, kw, NULL)")
+			"put the condition into the argument of a held function, as in IF(WEEKDAY(ts) >= 5, kw, NULL), or into PARTITION BY")
 	}
 	if tested := sql.TestedValue(and(where), func(r *sql.Ref) bool { return !q.src.perTable(r) }); tested != nil {
 		remedy := "Put the condition into its argument, as in IF(quality = 'good', kw, NULL)"
@@ -242,10 +242,13 @@ func (h *holdPlanner) addCurve(call *exec.HeldCall, a *expr.Aggregate, c *sql.Ca
 		err = src.checkNullTests(x)
 	}
 	columns := src.heldColumns(a)
-	if err := cmp.Or(err, h.checkKeepsValues(columns)); err != nil {
+	if err == nil && len(columns) > 1 {
+		err = h.checkKeepsValues(columns)
+	}
+	if err != nil {
 		return err
 	}
-	h.columns.addAll(columns)
+	h.columns.addAll(src.columnsIn(x))
 
 	limitOf := func(f *field) sql.Duration { return cmp.Or(limits[f], c.Args[1].(sql.Duration)) }
 	curve, err := h.newCurve(a.HeldArg, columns, func(f *field) int64 { return h.ticks(limitOf(f)) })
@@ -298,7 +301,6 @@ func (h *holdPlanner) addCounter(call *exec.HeldCall, a *expr.Aggregate, c *sql.
 // addDivision sets h.Division, if a held value or the clock divides the time.
 func (h *holdPlanner) addDivision(bound []*expr.Aggregate) (err error) {
 	d, q := &exec.Division{Minute: int64(time.Minute / h.env.Precision.Unit())}, h.q
-	boundColumns := len(h.carried)
 	for _, key := range h.heldKeys {
 		c, err := h.boundCurve(key)
 		if err != nil {
@@ -318,10 +320,14 @@ func (h *holdPlanner) addDivision(bound []*expr.Aggregate) (err error) {
 		return nil
 	}
 
-	// WHERE must not remove the rows of a key for the sake of a call, or the other way round.
-	for _, c := range h.carried[boundColumns:] {
-		h.columns.addAll(c.columns)
-		if len(c.columns) > 0 {
+	// WHERE must not remove the rows of a key for the sake of another column, or the other way round.
+	// It may only declare some values of a single column to be bad.
+	if bounds := h.heldBounds(); len(bounds) > 0 {
+		for _, e := range bounds {
+			h.columns.addAll(q.src.columnsIn(e))
+		}
+		first := h.columns.exprs[0]
+		if len(h.columns.exprs) > 1 || !contains(func(e sql.Expr) bool { return sql.Equal(e, first) }, h.where...) {
 			err = h.checkKeepsValues(h.columns.exprs)
 		}
 	}
@@ -354,7 +360,7 @@ func (h *holdPlanner) addInputs(inputs *exprList) {
 // checkKeepsValues refuses a condition of WHERE that removes values of columns that are held together.
 // A quality flag may arrive in a row of its own, which reading IS NOT NULL would remove.
 func (h *holdPlanner) checkKeepsValues(columns []sql.Expr) error {
-	if len(h.where) == 0 || len(columns) < 2 {
+	if len(h.where) == 0 {
 		return nil
 	}
 	condition := and(h.where)

@@ -115,7 +115,7 @@ func TestStreamRefusals(t *testing.T) {
 			{"SUM(v)", "HELD_MAX(v, 1h)", "HELD_MAX"},
 			{"SUM(v)", "HELD_AVG(HELD(v, 1d), 1h)", "HELD"},
 			{"SUM(v)", "HELD_AVG(NULLIF(v, 0), 1h)", "two means"},
-			{"SUM(v)", "HELD_TOTAL(CASE WHEN v > 5 THEN v END, 1h)", "two means"},
+			{"SUM(v)", "HELD_TOTAL(CASE WHEN v > 5 THEN v END, 1h)", "Write 0"},
 			{"SUM(v)", "HELD_MAX(*, 1h), SUM(v)", "HELD_MAX"},
 			{"SUM(v)", "SUM(INCREASE(v))", "INCREASE"},
 			{"SUM(v)", "HELD_AVG(IF(ts > 0, v, 0), 1h)", "several columns"},
