@@ -115,7 +115,9 @@ func add(c *cli.Context, server Server) error {
 		return errors.New("the test failed, and the target was not stored: check the URL, the password and the firewall. " +
 			"A local mail relay without encryption needs smtp://HOST:25?to=ADDRESS&tls=off (see --help)")
 	}
+	var earlier []notify.Target
 	err = server.Update(c.Context, func(targets []notify.Target) []notify.Target {
+		earlier = slices.Clone(targets)
 		if i := slices.IndexFunc(targets, named(target.Name())); i >= 0 { // a report that is due stays due
 			target.Rule.Report.AddedAt = targets[i].Rule.Report.AddedAt
 		}
@@ -125,11 +127,24 @@ func add(c *cli.Context, server Server) error {
 		return err
 	}
 
+	printRelated(c, target, earlier)
 	if rules, ok := server.(Rules); ok {
 		rules.WarnOfGaps(c, target.Rule)
 	}
 	_, err = fmt.Fprintf(c.App.Writer, "Added %s: %s\n", target.Name(), describe(target))
 	return err
+}
+
+// printRelated says which of the earlier targets the added one has replaced, and which others send to the same address.
+func printRelated(c *cli.Context, added notify.Target, earlier []notify.Target) {
+	for _, t := range earlier {
+		switch {
+		case t.Name() == added.Name() && describe(t) != describe(added):
+			fmt.Fprintf(c.App.Writer, "Replaced %s, which was: %s\n", t.Name(), describe(t))
+		case t.Name() != added.Name() && t.HasAddressOf(added):
+			fmt.Fprintf(c.App.Writer, "This address also has %s: %s. To end that, run %s alerts remove %[1]s\n", t.Name(), describe(t), c.App.Name)
+		}
+	}
 }
 
 // readTarget returns the target that the arguments of add describe.

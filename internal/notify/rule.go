@@ -106,6 +106,10 @@ func (t Target) Options() (options []string) {
 	add(r.After != 0, "after "+printable.Duration(r.After))
 	add(r.Repeat != 0, "repeat "+printable.Duration(r.Repeat))
 	add(r.IsReport(), "report "+r.Report.Name()+" at "+r.Report.At)
+	add(r.Report.Zone != "", "timezone "+r.Report.Zone)
+	add(r.IsReport() && r.Report.Delimiter != ",", "delimiter '"+r.Report.Delimiter+"'")
+	add(r.Report.DecimalComma, "decimal comma")
+	add(r.Report.RawText, "raw text")
 	return options
 }
 

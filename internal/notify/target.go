@@ -144,6 +144,12 @@ func (t Target) Name() string {
 	return fmt.Sprintf("%s-%x", kind, hash[:3])
 }
 
+// HasAddressOf reports whether t differs from other at most in its rule and in what Name ignores.
+func (t Target) HasAddressOf(other Target) bool {
+	t.Rule = other.Rule
+	return t.Name() == other.Name()
+}
+
 // String describes the target without its secrets.
 func (t Target) String() string {
 	u := t.parsed()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -188,7 +189,9 @@ func escalationTime(rule notify.Rule, last record, trips []valuealarm.Event) tim
 	}
 
 	pause := cmp.Or(rule.Repeat, rule.After)
-	if newest := trips[len(trips)-1]; newest.At.Add(rule.After).After(last.at) {
+	isUnnamed := func(e valuealarm.Event) bool { return !slices.Contains(last.children, e.Child) }
+	hasLateTrip := len(last.children) < maxLines && slices.ContainsFunc(trips, isUnnamed)
+	if newest := trips[len(trips)-1]; hasLateTrip || newest.At.Add(rule.After).After(last.at) {
 		pause = min(pause, rule.After)
 	}
 	return last.at.Add(pause)
@@ -204,7 +207,7 @@ func later(a, b time.Time) time.Time {
 // reminderMessage describes some trips, which are in time order.
 func (s *Service) reminderMessage(trips []valuealarm.Event) *dueMessage {
 	first := trips[0]
-	heading := "Still raised after " + printable.Duration(s.Now().Sub(first.At)) + ", and waiting for ACK ALARM:"
+	heading := "Still raised after " + printable.Duration(s.Now().Sub(first.At)) + ", and not acknowledged. The values are those at the start:"
 	m := &dueMessage{ValueAlert: notify.ValueAlert{
 		Alarm:  first.Alarm,
 		State:  reminder,
@@ -222,10 +225,13 @@ func (s *Service) reminderMessage(trips []valuealarm.Event) *dueMessage {
 // closingMessage says what has become of the series that the last reminder has named. latest has the last event of each series.
 func (s *Service) closingMessage(alarm string, last record, latest []valuealarm.Event) *dueMessage {
 	var fates []valuealarm.Event
-	stillRaised := 0
+	stillRaised, acknowledged := 0, 0
 	for _, e := range latest {
 		if e.State == raised {
 			stillRaised++
+		}
+		if e.Ack != nil {
+			acknowledged++
 		}
 		if slices.Contains(last.children, e.Child) {
 			fates = append(fates, *cmp.Or(e.Ack, &e))
@@ -236,13 +242,16 @@ func (s *Service) closingMessage(alarm string, last record, latest []valuealarm.
 	alert := notify.ValueAlert{Alarm: alarm, State: ended, Object: last.series, Since: s.Now(), Trend: last.trend}
 	differs := func(e valuealarm.Event) bool { return e.State != fates[0].State }
 	isUniform := len(fates) == len(last.children) && len(fates) > 0 && !slices.ContainsFunc(fates, differs)
-	hidesRaised := len(fates) == maxLines && stillRaised > 0
-	if isUniform && (fates[0].State == valuealarm.Acknowledged || fates[0].State != raised && !hidesRaised) {
+	if isUniform && len(fates) == maxLines { // the reminder may have counted further series
+		allAcknowledged := fates[0].State == valuealarm.Acknowledged && strings.HasSuffix(last.series, seriesList("", acknowledged))
+		isUniform = allAcknowledged || stillRaised == 0
+	}
+	if isUniform && fates[0].State != raised {
 		alert.State, alert.Since = fates[0].State, fates[0].At
 	}
 
-	summary := fmt.Sprintf("The reminders have ended. %d series active now.", stillRaised)
-	if _, exists := s.Host.View().Alarm(alarm); !exists {
+	summary := fmt.Sprintf("The reminders have ended. Series that are still raised: %d.", stillRaised)
+	if a, exists := s.Host.View().Alarm(alarm); !exists || a.Created.After(last.at) {
 		alert.State, summary = valuealarm.Dropped, "The reminders have ended, because the alarm was dropped."
 	}
 	alert.Lines = append(s.lines(fates, activeList), summary)

@@ -135,7 +135,7 @@ func (s *Service) runReport(ctx context.Context, view *meta.View, r notify.Repor
 		return nil, 0, err
 	}
 	name := sql.TableName{Database: r.Database, Name: r.View}
-	account, err := accountOf(view, name)
+	account, views, err := accountOf(view, name)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -145,8 +145,11 @@ func (s *Service) runReport(ctx context.Context, view *meta.View, r notify.Repor
 		return nil, 0, err
 	}
 	defer result.Close()
-	if again, _ := accountOf(s.Host.View(), name); again != account { // the engine may have read other views
+	if again, _, _ := accountOf(s.Host.View(), name); again != account { // the engine may have read other views
 		return nil, 0, errViewsChanged
+	}
+	if err := s.checkNotHidden(ctx, views); err != nil {
+		return nil, 0, err
 	}
 
 	file, cells := csvformat.Writer{Format: format}, 0
@@ -160,21 +163,42 @@ func (s *Service) runReport(ctx context.Context, view *meta.View, r notify.Repor
 	return file.Bytes, cells / max(len(result.Columns), 1), err
 }
 
+// checkNotHidden returns an error if a query would read a table in place of one of views. Any collector may create such a table.
+func (s *Service) checkNotHidden(ctx context.Context, views []sql.TableName) error {
+	for _, name := range views {
+		if isHidden, err := s.Engine.HasTable(ctx, name); err != nil {
+			return err
+		} else if isHidden {
+			return fmt.Errorf("the table %s hides the view with the same name: give the view another name, and add the report again", name)
+		}
+	}
+	return nil
+}
+
 func selectAll(view sql.TableName) string { return "SELECT * FROM " + view.String() }
 
 // accountOf returns the account with whose rights a view is mailed. The owner of that view, or of one that it reads, can
 // replace its query at any time. With more rights, the report would mail what that owner may not read.
-func accountOf(view *meta.View, name sql.TableName) (string, error) {
+// It also returns all those views.
+func accountOf(view *meta.View, name sql.TableName) (account string, views []sql.TableName, _ error) {
 	top, exists := view.SQLView(name)
 	if !exists {
-		return "", fmt.Errorf("the view %s does not exist: create it, or run tnode alerts remove", name)
+		return "", nil, fmt.Errorf("the view %s does not exist: create it, or remove this target; see tnode alerts list", name)
 	}
 
 	ordinary := map[string]bool{}
 	q := &sql.Select{From: &sql.Source{Table: name}}
 	_, err := q.ExpandViews(name.Database, sql.TableName{}, func(source sql.TableName) (string, error) {
 		v, isView := view.SQLView(source)
-		if owner, _ := view.User(v.Owner); isView && !owner.Super {
+		if !isView {
+			return "", nil
+		}
+		owner, exists := view.User(v.Owner)
+		if !exists {
+			return "", fmt.Errorf("%s, the owner of the view %s, was dropped: name another with CREATE OR REPLACE VIEW ... OWNER", v.Owner, source)
+		}
+		views = append(views, source)
+		if !owner.Super {
 			ordinary[v.Owner] = true
 		}
 		return string(v.Query), nil
@@ -182,10 +206,10 @@ func accountOf(view *meta.View, name sql.TableName) (string, error) {
 
 	owners := slices.Sorted(maps.Keys(ordinary))
 	if len(owners) > 1 {
-		return "", fmt.Errorf("the view %s depends on views of the accounts %s and %s, but a report has the rights of one owner: "+
+		return "", nil, fmt.Errorf("the view %s depends on views of the accounts %s and %s, but a report has the rights of one owner: "+
 			"change one with CREATE OR REPLACE VIEW ... OWNER", name, owners[0], owners[1])
 	}
-	return append(owners, top.Owner)[0], err
+	return append(owners, top.Owner)[0], views, err
 }
 
 // markSent stores that a target has got the report that was due at a time. It removes the entries of former targets.

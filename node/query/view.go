@@ -50,7 +50,7 @@ func (e *Engine) expandViews(ctx context.Context, s access.Session, parsed sql.S
 		if !exists || !e.access.WouldAllow(ctx, s, parsed, need) {
 			return "", nil
 		}
-		if hidden, err := e.hasTable(ctx, name); hidden || err != nil {
+		if hidden, err := e.HasTable(ctx, name); hidden || err != nil {
 			return "", err
 		}
 		needs = append(needs, need)
@@ -83,8 +83,8 @@ func qualified(s access.Session, name sql.TableName) sql.TableName {
 	return sql.TableName{Database: s.DatabaseOf(name), Name: name.Name}
 }
 
-// hasTable reports whether a table or super table has this qualified name.
-func (e *Engine) hasTable(ctx context.Context, name sql.TableName) (bool, error) {
+// HasTable reports whether a table or super table has this qualified name.
+func (e *Engine) HasTable(ctx context.Context, name sql.TableName) (bool, error) {
 	err := e.router.RetryOnReroute(ctx, func() error {
 		db, err := e.router.Database(ctx, name.Database)
 		if err == nil { // unlike LookupSuperTable, this also serves a stale read
@@ -103,7 +103,7 @@ func (e *Engine) isView(ctx context.Context, s access.Session, name sql.TableNam
 	if _, exists := e.viewNamed(s, name); !exists {
 		return false, nil
 	}
-	hidden, err := e.hasTable(ctx, qualified(s, name))
+	hidden, err := e.HasTable(ctx, qualified(s, name))
 	return !hidden && err == nil, err
 }
 
@@ -123,7 +123,7 @@ func (e *Engine) columnsOf(ctx context.Context, c Call, q *sql.Select) ([]col.Co
 // createView runs CREATE VIEW.
 func (e *Engine) createView(ctx context.Context, c Call, q *sql.CreateView) error {
 	name := qualified(c.Session, q.View)
-	switch taken, err := e.hasTable(ctx, name); {
+	switch taken, err := e.HasTable(ctx, name); {
 	case err != nil:
 		return err
 	case taken:
@@ -140,7 +140,7 @@ func (e *Engine) createView(ctx context.Context, c Call, q *sql.CreateView) erro
 // dropView runs DROP VIEW.
 func (e *Engine) dropView(ctx context.Context, s access.Session, q *sql.DropView) error {
 	name := qualified(s, q.View)
-	hidden, err := e.hasTable(ctx, name)
+	hidden, err := e.HasTable(ctx, name)
 	if err != nil {
 		return err
 	}

@@ -115,7 +115,7 @@ func TestReportsGuide(t *testing.T) {
 		// A report for the current minute is due at once, and one for the next soon.
 		mail, at := mailserver.Start(t, "plain"), time.Now().Add(20*time.Second).In(berlin).Format("15:04")
 		local := strings.NewReplacer("06:15", at, "plant@mail.example.com?", mail.Addr+"?tls=off&")
-		checkCommand(t, h.shell(t, local.Replace(docs.Blocks(t, reportsGuide+"#send-a-daily-report-once", "sh")[0])), 0)
+		checkCommand(t, h.shell(t, local.Replace(docs.Blocks(t, reportsGuide+"#mail-a-report-each-day", "sh")[0])), 0)
 		programs.Await(t, "the report arrives", func() bool { return mail.Count(`filename="water.yesterday-`) == 1 })
 		midnightHasPassed := h.Int("SELECT COUNT(*) FROM water.inlet2 WHERE ts = TODAY()") == 0
 		if !midnightHasPassed && mail.Count("Rows: 1.") != 1 {

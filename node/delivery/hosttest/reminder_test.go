@@ -76,7 +76,7 @@ func TestRemindersEndWithTheirTrip(t *testing.T) {
 		s.expectMails("shift", "reminder: cold_store store=b")
 		s.expectMails("boss", "reminder: cold_store store=b")
 		s.write(time.Now(), "stores,store=b temp=4")
-		s.expectText(s.expectMails("boss", "cleared: cold_store store=b"), "temp=4", "1 series active now")
+		s.expectText(s.expectMails("boss", "cleared: cold_store store=b"), "temp=4", "still raised: 1")
 	})
 }
 
@@ -122,6 +122,26 @@ func TestStormMakesOneMessage(t *testing.T) {
 		vtest.Must(t, err)
 		expect.Equal(t, int(acknowledged), series)
 		s.expectMails("boss", "acknowledged: "+all)
+	})
+}
+
+// A collector that has buffered its rows delivers a trip that began before the last reminder.
+func TestEscalationOfLateTrip(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		s := startSite(t, 1)
+		s.setTargets(map[string]notify.Rule{"boss": {After: 10 * time.Second, Repeat: time.Hour}})
+		s.write(time.Now(), "stores,store=a temp=4", "stores,store=b temp=4")
+		s.Exec(createCold)
+		time.Sleep(time.Second)
+		tripped := time.Now()
+		s.write(tripped, "stores,store=a temp=9")
+		s.expectMails("boss", "reminder: cold_store store=a")
+
+		s.write(tripped.Add(time.Second), "stores,store=b temp=9")
+		s.expectMails("boss", "reminder: cold_store store=a and 1 more")
+
+		s.Exec("DROP ALARM cold_store", "CREATE ALARM cold_store ON plant.stores WHEN temp > 60")
+		s.expectMails("boss", "dropped: cold_store store=a and 1 more")
 	})
 }
 

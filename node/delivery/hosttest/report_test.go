@@ -94,7 +94,9 @@ func TestFailedReportSendsItsError(t *testing.T) {
 			"CREATE VIEW plant.shared OWNER bob AS SELECT * FROM allowed",
 			"CREATE VIEW plant.fits AS SELECT REPEAT('x', 8700) AS x FROM t",
 			"CREATE VIEW plant.large AS SELECT REPEAT('x', 8800) AS x FROM t",
-			"CREATE VIEW plant.filtered AS SELECT * FROM t")
+			"CREATE VIEW plant.filtered AS SELECT * FROM t",
+			"CREATE VIEW plant.hidden AS SELECT * FROM t", "CREATE VIEW plant.above AS SELECT * FROM hidden")
+		s.write(time.Now(), "hidden v=0")
 		s.mail.SetFilter(func(m string) *smtp.SMTPError {
 			if strings.Contains(m, `filename="plant.filtered`) {
 				return &smtp.SMTPError{Code: 554, EnhancedCode: smtp.EnhancedCode{5, 7, 1}, Message: "no attachments"}
@@ -106,6 +108,7 @@ func TestFailedReportSendsItsError(t *testing.T) {
 		failures := map[string]string{
 			"lent": "eve has no READ on secret.pay", "nested": "eve has no READ on secret.pay", "shared": "accounts bob and eve",
 			"large": "exceed 5 MiB", "missing": "does not exist", "t": "does not exist",
+			"hidden": "hides the view", "above": "hides the view",
 		}
 		rules := map[string]notify.Rule{"allowed": reportAt("allowed", now), "fits": reportAt("fits", now), "filtered": reportAt("filtered", now)}
 		for view := range failures {
