@@ -102,7 +102,10 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	}
 
 	key := session.Sender(database)
+	_, isOfToken := errors.AsType[*tokenError](err)
 	switch status := statusOf(err); {
+	case isOfToken:
+		s.auth.RecordFailure(r, "", err)
 	case !authenticated && !s.table.Knows(key): // a stranger must not raise an alarm or fill the list
 		s.table.UnknownFailed(key, err.Error())
 	case errors.Is(err, errNoDatabase):
@@ -177,9 +180,14 @@ func writtenDatabase(r *http.Request) string {
 
 // RecordFailure records the failed login of an SQL client, which may be a collector, in the list of senders.
 func (a *Authenticator) RecordFailure(r *http.Request, user string, err error) {
-	if a.senders != nil && errors.Is(err, ErrAuthFailed) {
-		a.senders.LockedOut(user, sessionAddress(r), err.Error())
+	if a.senders == nil || !errors.Is(err, ErrAuthFailed) {
+		return
 	}
+	if token, ok := errors.AsType[*tokenError](err); ok {
+		a.senders.TokenRefused(token.owner, sessionAddress(r), "the token has ended: log in again")
+		return
+	}
+	a.senders.LockedOut(user, sessionAddress(r), err.Error())
 }
 
 // errNoDatabase is permanent. A database in the trash gets 503 instead, so that UNDROP leaves no gap.

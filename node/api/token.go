@@ -9,6 +9,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -87,7 +88,8 @@ func (a *Authenticator) tokenMAC(kind tokenKind, body []byte, account meta.User)
 func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.Session, err error) {
 	id, account, err := a.verifyToken(token)
 	if err == nil {
-		return a.acceptToken(ctx, id, account)
+		s, err = a.acceptToken(ctx, id, account)
+		return s, withTokenOwner(err, account)
 	}
 
 	if user, password, ok := decodeTDengineToken(token); ok {
@@ -95,7 +97,23 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.
 	}
 
 	a.logRefusedToken(ctx, account.Name, "invalid or revoked") // no other bytes of a token are logged
-	return s, err
+	return s, withTokenOwner(err, account)
+}
+
+// A tokenError is the refusal of a token that names an account. The client has not proved to be that account.
+type tokenError struct {
+	error
+	owner string
+}
+
+func (e *tokenError) Unwrap() error { return e.error }
+
+// withTokenOwner returns err, which may be nil, as a tokenError if the token has named an account.
+func withTokenOwner(err error, owner meta.User) error {
+	if owner.Name == "" || !errors.Is(err, ErrAuthFailed) {
+		return err
+	}
+	return &tokenError{err, owner.Name}
 }
 
 // verifyToken checks the format and the MAC of a token, and fails with the errors of checkToken. Even then,

@@ -51,8 +51,8 @@ func TestUnevenSignals(t *testing.T) {
 		{field: "busy", to: 14 * day, want: []string{"true 5%"}},
 		{field: "busy", to: 6 * time.Hour, want: []string{"true 5%", "of the time is held"}},
 		{field: "mode", to: 14 * day, want: []string{"run 5%", "jam <1%"}},
-		{field: "pieces", mode: "rate", to: 20 * day, want: []string{"(6 days ago)"}, atCursor: "0.05 ("},
-		{field: "kwh", mode: "daily", to: day, want: []string{"The counter fell"}},
+		{field: "pieces", mode: "rate", to: 20 * day, want: []string{"(6 days ago)"}, atCursor: "0.05"},
+		{field: "kwh", mode: "daily", to: day, want: []string{"fell once"}},
 		{field: "young", from: -3000 * day, to: 26 * time.Hour, want: []string{"true 50%", "true (held 4 h)"}},
 	} {
 		t.Run(c.field, func(t *testing.T) {

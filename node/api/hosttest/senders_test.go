@@ -3,6 +3,7 @@ package hosttest
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
@@ -106,6 +107,34 @@ func TestBatchForUnknownPathIsListed(t *testing.T) {
 		vtest.Must(t, err)
 		if got := rejectedOfSenders(c); got != "1 2" && got != "2 1" {
 			t.Errorf("got %q rejections, want 1 with a database and 2 without", got)
+		}
+	})
+}
+
+// A browser at the collector's address can cause the same refusals, so they count only while the collector stores nothing.
+func TestEndedTokenCountsOnlyWhileNothingIsStored(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		c := startForCollector(t)
+		_, body, err := apitest.Request(c.Hosts[0], http.MethodGet, "/rest/login/line2/something", "line2", "something", "")
+		vtest.Must(t, err)
+		var login struct{ Desc string }
+		vtest.Must(t, json.Unmarshal([]byte(body), &login))
+		sendBatch(t, c, "/write?db=d", "", []byte("m v=1"), 204)
+		c.Exec("ALTER USER line2 PASS 'another one'", "ALTER USER line2 PASS 'something'")
+
+		for _, stores := range []bool{true, false} {
+			for range 12 {
+				time.Sleep(5 * time.Second)
+				r, err := http.NewRequest(http.MethodPost, "http://"+c.Hosts[0].HTTP+"/rest/sql", strings.NewReader("SELECT 1"))
+				vtest.Must(t, err)
+				r.Header.Set("Authorization", "Taosd "+login.Desc)
+				status, _ := testhost.Do(t, r)
+				expect.Equal(t, status, 401)
+				if stores {
+					sendBatch(t, c, "/write?db=d", "", []byte("m v=1"), 204)
+				}
+			}
+			expect.Equal(t, strings.Contains(fmt.Sprint(c.Query("SHOW SENDERS")), "the token has ended"), !stores)
 		}
 	})
 }

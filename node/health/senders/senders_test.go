@@ -314,6 +314,7 @@ func TestWhichLockoutsRaiseAlarm(t *testing.T) {
 
 func TestWhichAnonymousClientsAreBlamedOnSender(t *testing.T) {
 	handshake := func(a *Table) { a.HandshakeFailed(feeder.Address, "reason") }
+	token := func(a *Table) { a.TokenRefused(feeder.Account, feeder.Address, "reason") }
 	for name, c := range map[string]struct {
 		fail  func(*Table)
 		times int
@@ -323,6 +324,8 @@ func TestWhichAnonymousClientsAreBlamedOnSender(t *testing.T) {
 		"an ended login":            {func(a *Table) { a.LockedOut("", feeder.Address, "reason") }, 20, 0, false},
 		"a few handshakes":          {handshake, minRefusals - 1, 0, false},
 		"handshakes, and no rows":   {handshake, minRefusals, 0, true},
+		"an ended token, no rows":   {token, minRefusals, 0, true},
+		"a token while it works":    {token, 20, 1, false},
 		"handshakes while it works": {handshake, 20, 1, false},
 		"a port scanner":            {func(a *Table) { a.HandshakeFailed("10.6.6.6", "reason") }, 20, 0, false},
 	} {

@@ -64,20 +64,13 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 		add(alarm.ArbitratorNotEnrolled, object,
 			at+" is not the enrolled arbitrator, and gets no vote: its fingerprint is "+arb.Unknown.String(), action)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
-		description := at + " is unreachable: no effect now, but the next failure stops service"
-		if len(o.offlineHosts()) > 0 {
-			description = at + " is unreachable, and a data host is offline"
-		} else if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.reports(alarm.DiskFull, alarm.DiskHung) }) {
-			description = at + " is unreachable, and the disk of a data host is full or hangs"
-		}
-
 		action := "start tarbitrator there; if it is running, check the network path to its port"
 		if arb.Cause == plan.Unresolved {
 			action = adviseName(arb.Detail)
 		}
-		add(alarm.ArbitratorUnreachable, object, description, action)
+		add(alarm.ArbitratorUnreachable, object, at+" is unreachable"+o.effectOfLostVote(), action)
 	case o.arbitratorSilent() && o.View.NeedsArbitrator():
-		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
+		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond"+o.effectOfLostVote(),
 			"run tarbitrator status there: its disk is full or hung, its machine is frozen, or the network drops large packets (MTU)")
 	}
 }
@@ -159,4 +152,15 @@ func (o Overview) findRejection(add addFinding) {
 	}
 	add(alarm.ArbitratorRefuses, "arbitrator",
 		o.View.Arbitrator.EndPoint+" "+description+"; no effect now, but the next failure stops service", action)
+}
+
+// effectOfLostVote ends a sentence which says that the arbitrator does not vote.
+func (o Overview) effectOfLostVote() string {
+	switch {
+	case len(o.offlineHosts()) > 0:
+		return ", and a data host is offline"
+	case slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.reports(alarm.DiskFull, alarm.DiskHung) }):
+		return ", and the disk of a data host is full or hangs"
+	}
+	return ": no effect now, but the next failure stops service"
 }

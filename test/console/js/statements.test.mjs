@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 
-import { goesToTrash, tablesRead } from '../../../node/api/console/assets/statements.js';
+import { goesToTrash, mayDeleteData, tablesRead } from '../../../node/api/console/assets/statements.js';
 import { replacementProblem } from '../../../node/api/console/assets/trends/rule.js';
 
 test('only rows, tables and databases go to the trash', () => {
@@ -17,8 +17,13 @@ test('the tables of a query include those of subqueries and joins', () => {
 
 test('the change of an alarm replaces that alarm', () => {
   const accepted = ['CREATE OR REPLACE ALARM full ON d.t WHEN v > 1', ' create or replace alarm `full`\non d.t',
-    'CREATE OR REPLACE ALARM FULL ON t'];
+    'CREATE OR REPLACE ALARM FULL ON t', '-- new limit\nCREATE OR REPLACE ALARM full /* tank */ ON t'];
   const refused = ['', 'DELETE FROM d.t', 'CREATE OR REPLACE ALARM full2 ON t', 'CREATE OR REPLACE ALARM `Full` ON t',
     'CREATE ALARM full ON t'];
   assert.deepEqual([...accepted, ...refused].filter((statement) => replacementProblem(statement, 'full') === ''), accepted);
+});
+
+test('a comment neither hides a DROP nor makes a query one', () => {
+  const statements = ['/* select */ DROP TABLE d.t', '-- keep this\nSELECT * FROM d.t'];
+  assert.deepEqual(statements.map(mayDeleteData), [true, false]);
 });

@@ -81,7 +81,8 @@ export function historyPage(root, signal) {
       html('div.row', null, option('Peak', 'statistic', 'max'), option('Mean', 'statistic', 'mean')));
     update(message, caption(history, view));
     update(alarms, alarmTable(history.alarms, shorten, showAround), droppedNote(history.alarms_since));
-    update(timelines, failoverTable(failovers), droppedNote(history.failovers_since));
+    update(timelines, failoverTable(failovers), droppedNote(history.failovers_since),
+      note('A pause of all hosts is listed only if it lasts 15 s, or changes the master.'));
     grid.hidden = times.length < 2;
     if (grid.hidden) return;
     panels.forEach(({ metric }, i) => {

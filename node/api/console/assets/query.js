@@ -8,12 +8,10 @@ import { mayContainPassword } from './draft.js';
 import * as format from './format.js';
 import { resultView } from './result.js';
 import { schemaCard } from './schema.js';
+import { mayDeleteData } from './statements.js';
 import { card, note, notice, numeric, table } from './widgets.js';
 
 const pauseMs = 3000;
-
-/** Errs on the side of asking, so that a leading comment cannot hide a DROP. */
-const mayDeleteData = (statement) => !/^(select|show|insert|create)\b/i.test(statement) && /\b(delete|drop|purge|keep)\b/i.test(statement);
 
 export function queryPage(root, signal) {
   const editor = html('textarea', { 'aria-label': 'SQL statement', spellcheck: 'false', placeholder: 'SELECT * FROM database.table LIMIT 100' });

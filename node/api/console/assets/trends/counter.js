@@ -173,7 +173,7 @@ class CounterReader {
         previous = Number(last);
         return falls || isLower;
       });
-      if (hasFallen && !this.restarts) await this.#readFalls(part, to);
+      if (hasFallen && this.#layer.source.holdsValues) await this.#readFalls(part, to);
     }
     return statement;
   }

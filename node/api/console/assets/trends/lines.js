@@ -35,7 +35,7 @@ const maxWeighedStates = 50;
  *   failure     that of layersOf
  *   lacksGrant  whether older values may be in summaries that the account may not read
  *   newest      the time of the newest value; it is set only if none is in the range
- *   falls       how often the counters have decreased; see counter.js
+ *   falls       the counters that have decreased, as {label, falls}; see counter.js
  */
 export async function loadLines(source, request, signal) {
   const { field, counter, now } = request;
@@ -73,7 +73,8 @@ export async function loadLines(source, request, signal) {
   const hasValues = counter ? series.length > 0 : series.some((s) => s.first);
   if (!hasValues) chart.newest = await newestTime(layers);
   chart.lacksGrant = lacksGrant && (series.length > 0 ? series.some((s) => !s.prior) : Number.isNaN(await newestTime(layers, range.from)));
-  chart.falls = series.flatMap((s) => s.falls.filter(({ last }) => last >= range.from && last < range.to));
+  chart.falls = series.map(({ label, falls }) => ({ label, falls: falls.filter(({ last }) => last >= range.from && last < range.to) }))
+    .filter(({ falls }) => falls.length > 0);
   return { ...chart, lines: series.filter((s) => s.segments.length > 0) };
 }
 

@@ -179,8 +179,10 @@ export function trendsPage(root, signal) {
     const [finest = interval.label, ...coarser] = widths.map((ms) => (ms === interval.ms ? interval.label : format.elapsed(0, ms)));
     const windows = [...panels.values()].some((panel) => panel.hasWindows) && [
       `Lines show the mean of each ${finest}`, coarser.length > 0 && ` (${coarser.join(' or ')} in summaries)`,
-      ', and shading the minimum and the maximum. ',
-      `A faint part holds the last value for up to ${view.hold}: it was unchanged, or its sender was down. `,
+      [...panels.values()].some((panel) => panel.showsValues)
+        ? `, and shading the minimum and the maximum. A faint part holds the last value for up to ${view.hold}: ` +
+          'it was unchanged, or its sender was down. '
+        : '. ',
     ];
     update(caption, note(windows, html('span.mouse', null, 'Drag over a chart to zoom.')));
   }

@@ -70,6 +70,11 @@ export class Panel {
     return this.#chart?.widths ?? [];
   }
 
+  /** Reports whether the card shows values, and no increase. */
+  get showsValues() {
+    return Boolean(this.#chart) && !this.#chart.counter;
+  }
+
   /** Reports whether the card shows a chart of windows, rather than bars or only a message. */
   get hasWindows() {
     return Boolean(this.#chart) && !this.#chart.counter?.period;
@@ -122,7 +127,7 @@ export class Panel {
           'Choose a shorter range to see earlier trips.'),
         chart.truncated && notice('info', `More than ${maxLines} series match, and only ${maxLines} are drawn. Choose tag values to see the others.`),
         lines.some((line) => line.approximate) && notice('info', 'There are too many values to show each state. Zoom in for that.'),
-        chart.falls.length > 0 && fallNotice(chart.falls),
+        chart.falls.length > 0 && fallNotice(chart.falls, counter),
         chart.lacksGrant && notice('info', 'Older values need a grant that this account lacks. ', 'An administrator can give it.'),
         !hasValues && this.#noValues(chart),
         hasValues && lines.length === 0 && note('An increase needs two readings without a large drop between them.'));
@@ -166,14 +171,23 @@ function summaryNotice({ layer: { source, functions, windowMs, kind }, until }) 
     kind === 'text' ? 'Briefer states are missing.' : !functions.includes('HELD_AVG') && 'They do not record how long each value lasted.');
 }
 
-function fallNotice(falls) {
-  const [count, zeros] = ['count', 'zeros'].map((key) => falls.reduce((sum, fall) => sum + fall[key], 0));
+function fallNotice(series, { restarts }) {
   const times = (n) => (n === 1 ? 'once' : `${format.number(n)} times`);
-  return notice('info', `The counter fell ${times(count)}, ${count === 1 ? '' : 'last '}at ${format.time(Math.max(...falls.map(({ last }) => last)))}. `,
-    zeros > 0
-      ? `It fell to 0 ${times(zeros)}. A 0 is skipped if the counter is back near its earlier reading within a day. ` +
-        'If this counter restarts from 0, choose that in the list above.'
-      : 'A small drop is subtracted, and a dip is skipped. The step across any other drop is unknown, and is left out.');
+  const total = (falls, key) => falls.reduce((sum, fall) => sum + fall[key], 0);
+  const sentences = series.map(({ label, falls }) => {
+    const [count, zeros, last] = [total(falls, 'count'), total(falls, 'zeros'), Math.max(...falls.map((fall) => fall.last))];
+    const toZero = zeros === count ? ' to 0' : '';
+    return `${label || 'The counter'} fell${toZero} ${times(count)}, ${count === 1 ? '' : 'last '}at ${format.time(last)}. `;
+  });
+
+  let rule = 'A small drop is subtracted, and a dip is skipped. The step across any other drop is unknown, and is left out.';
+  if (restarts) {
+    rule = 'Each large drop counts as a restart. If a 0 was false, the increase after it is far too high.';
+  } else if (series.some(({ falls }) => total(falls, 'zeros') > 0)) {
+    rule = 'A 0 is skipped if the counter is back near its earlier reading within a day, and the gain then counts after the 0. ' +
+      'If a counter restarts from 0, choose that in the list above.';
+  }
+  return notice('info', sentences, rule);
 }
 
 function openInQuery({ target }) {

@@ -1,5 +1,7 @@
 // This module has the decisions of the dialogs that set and change a limit.
 
+import { replacedAlarm } from '../statements.js';
+
 export const maxNameLength = 64;
 
 /**
@@ -58,7 +60,6 @@ export function clearingProblems(numbers) {
  * @returns {string}
  */
 export function replacementProblem(statement, name) {
-  const [, quoted, plain] = statement.match(/^\s*CREATE\s+OR\s+REPLACE\s+ALARM\s+(?:`([^`]*)`|(\w+))\s+ON\b/i) ?? [];
-  if ((quoted ?? plain?.toLowerCase()) === name) return '';
+  if (replacedAlarm(statement) === name) return '';
   return `The statement must begin with CREATE OR REPLACE ALARM \`${name}\` ON. For another name, create a new alarm and drop this one.`;
 }
