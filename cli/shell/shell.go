@@ -127,6 +127,10 @@ func question(statement string) string {
 		if q.Where == nil {
 			return fmt.Sprintf("Delete all rows of %s?", q.Table)
 		}
+	case *sql.AlterTable:
+		if q.Action == sql.AlterDrop {
+			return fmt.Sprintf("Drop %s and all its values from %s? This cannot be undone.", q.Column.Name, q.Table)
+		}
 	}
 	return ""
 }

@@ -263,6 +263,9 @@ func TestFormats(t *testing.T) {
 	if question(`DROP DATABASE d\G`) == "" {
 		t.Error(`\G avoids the confirmation`)
 	}
+	if question("ALTER STABLE d.m DROP COLUMN v") == "" || question("ALTER STABLE d.m ADD COLUMN v INT") != "" {
+		t.Error("the shell must ask before it drops a column, and not before it adds one")
+	}
 }
 
 func TestSuggest(t *testing.T) {

@@ -100,7 +100,7 @@ func TestRebuildPair(t *testing.T) {
 		"CREATE ALARM fast ON plant.pumps WHEN v > 2 SINCE '2026-01-02T03:04:05Z'",
 		"CREATE TABLE plant.old (ts TIMESTAMP, v INT)", "CREATE ALARM no_table ON plant.old WHEN v > 1", "DROP TABLE plant.old",
 		"CREATE TABLE plant.oven (ts TIMESTAMP, v INT, w INT)", "CREATE ALARM no_column ON plant.oven WHEN w > 1",
-		"ALTER TABLE plant.oven DROP COLUMN w",
+		"ALTER TABLE plant.oven RENAME COLUMN w x",
 		"CREATE USER chief PASS 'first-Secret-1'", "ALTER USER chief SUPER 1",
 		"CREATE USER display PASS '" + displayPassword + "' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
 		"CREATE PIPE office WITH SINK ('sink.node-urls'='127.0.0.1:1', 'sink.password'='sink-Secret-1')",

@@ -395,6 +395,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"ALTER TABLE [db.]table SET TAG tag = value, ...\n" +
 		"ALTER TABLE [db.]table TTL days",
 	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. " +
+		"DROP is refused while an alarm, a stream or a view names it. " +
 		"MODIFY increases the maximum length, or turns an integer column into DOUBLE and keeps its values; " +
 		"those beyond 2^53 are rounded. " +
 		"The tables of a super table change with it. A new tag value also applies to existing rows.",

@@ -28,7 +28,8 @@ type Call struct {
 	parsed    sql.Statement
 	text      string
 	matches   patternMatches
-	viewBytes int // of the queries of the views in parsed
+	viewBytes int            // of the queries of the views in parsed
+	without   *droppedColumn // if not nil, the query is planned as if this column were gone
 }
 
 type (

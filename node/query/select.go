@@ -58,6 +58,7 @@ type selection struct {
 	session access.Session
 	parsed  sql.Statement
 	matches patternMatches
+	without *droppedColumn // see Call
 	running *runningQuery
 	env     expr.Env
 	// localSchema allows planning with the schema in the local replica. It is cleared once the leader's
@@ -88,7 +89,8 @@ func (e *Engine) runQuery(ctx context.Context, parsed sql.Statement, c Call) (*R
 		return nil, err
 	}
 	c.Release()
-	return (&selection{Engine: e, session: session, parsed: parsed, matches: c.matches}).execute(ctx, c.text, w, w.Share)
+	s := &selection{Engine: e, session: session, parsed: parsed, matches: c.matches, without: c.without}
+	return s.execute(ctx, c.text, w, w.Share)
 }
 
 // execute computes the first page of the statement. w is nil if share is that of a Task.
@@ -195,6 +197,9 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 			cpu.Release(ctx)
 			if t, precision, err = s.lookUp(ctx, name); err != nil {
 				return nil, withReadingView(err, selectOf(s.parsed), name)
+			}
+			if err := s.hideDropped(ctx, name, &t.Schema); err != nil {
+				return nil, err
 			}
 			if len(tables) > 0 && precision != s.env.Precision {
 				return nil, sql.Unsupported("a query of databases with different precisions")

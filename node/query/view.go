@@ -153,7 +153,7 @@ func (e *Engine) dropView(ctx context.Context, s access.Session, q *sql.DropView
 
 // viewSchema returns the columns of a view. They follow from its tables, so it needs the rights of a reader.
 func (e *Engine) viewSchema(ctx context.Context, c Call, name sql.TableName) (route.Schema, error) {
-	q := &sql.Select{Items: []sql.Item{{Expr: &sql.Star{}, Text: "*"}}, From: &sql.Source{Table: name}}
+	q := selectAllOf(name)
 	needs, err := e.resolveNames(ctx, &c, q)
 	if err == nil {
 		err = e.access.Allow(ctx, c.Session, c.parsed, needs...)
@@ -163,6 +163,10 @@ func (e *Engine) viewSchema(ctx context.Context, c Call, name sql.TableName) (ro
 	}
 	columns, err := e.columnsOf(ctx, c, q)
 	return route.Schema{Columns: columns}, err
+}
+
+func selectAllOf(table sql.TableName) *sql.Select {
+	return &sql.Select{Items: []sql.Item{{Expr: &sql.Star{}, Text: "*"}}, From: &sql.Source{Table: table}}
 }
 
 // showViews lists the views of a database that the user may see.

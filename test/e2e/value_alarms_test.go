@@ -287,7 +287,7 @@ func TestValueAlarms(t *testing.T) {
 	if alarms := programs.ActiveAlarms(t, s.Client); strings.Contains(alarms, "tripped") {
 		t.Errorf("the cluster has the alarms %s", alarms)
 	}
-	s.query("ALTER STABLE plant.pumps DROP COLUMN flow")
+	s.query("ALTER STABLE plant.pumps RENAME COLUMN flow litres")
 	await(t, "the alarm", func() bool { // the row from the future has raised the same code for other objects
 		return slices.Contains(programs.Column(t, s.query("SHOW ALARMS"), "object"), "alarm runs_dry")
 	})

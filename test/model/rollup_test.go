@@ -404,7 +404,8 @@ func (r *rollupRun) undrop() {
 // replaceColumn drops v, and adds it again as a collector would.
 func (r *rollupRun) replaceColumn() {
 	r.check()
-	r.exec("ALTER STABLE d.m DROP COLUMN v")
+	r.exec("ALTER STABLE d.m RENAME COLUMN v gone") // a column that the stream names cannot be dropped
+	r.exec("ALTER STABLE d.m DROP COLUMN gone")
 	r.exec("ALTER STABLE d.m ADD COLUMN v DOUBLE")
 	r.noteRemoval(rowLoss{to: math.MaxInt64, onlyV: true})
 	r.forgetValues(math.MaxInt)

@@ -96,7 +96,7 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		again     = long + drop + createDaily
 		lose      = "backup d; DROP DATABASE d;"
 		reinstall = "DROP DATABASE d; DROP DATABASE h;" + createBoth + createDaily
-		newColumn = "ALTER STABLE d.m DROP COLUMN v; ALTER STABLE d.m ADD COLUMN v INT;"
+		newColumn = "ALTER STABLE d.m RENAME COLUMN v gone; ALTER STABLE d.m DROP COLUMN gone; ALTER STABLE d.m ADD COLUMN v INT;"
 		newSource = "DROP STABLE d.m;" + createSource
 		spike     = "DELETE FROM d.a WHERE ts = DAY + 12h; wait;"
 		wholeDay  = "DELETE FROM d.m WHERE ts >= DAY AND ts < DAY + 24h; wait;"
@@ -123,7 +123,8 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		{"new table", "DROP TABLE d.a; put 23 4", "7 8"},
 		{"new column", newColumn + "put 23 4", "7 8"},
 		{"new column after a DELETE", spike + newColumn + "put 23 4", "5 8"},
-		{"late row after a dropped column", drop + changed("total", "total, MAX(w) w") + "wait; ALTER STABLE d.m DROP COLUMN w;" + again + "put 13 16", "23 8"},
+		{"late row after a dropped column", drop + changed("total", "total, MAX(w) w") +
+			"wait; ALTER STABLE d.m RENAME COLUMN w gone; ALTER STABLE d.m DROP COLUMN gone;" + again + "put 13 16", "23 8"},
 		{"merging UNDROP", "expire; DROP DATABASE d; CREATE DATABASE d VGROUPS 1; advised UNDROP DATABASE d", "7 8"},
 		{"changed query", drop + changed("SUM(v)", "SUM(CAST(2 * v AS INT))"), "14 16"},
 		{"hidden results", "ALTER DATABASE h KEEP 3d;" + drop + newColumn + "put 23 4;" + createDaily + "wait; ALTER DATABASE h KEEP 100d", "7 8"},
