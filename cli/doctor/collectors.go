@@ -20,7 +20,7 @@ func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Fin
 		return []Finding{warning("collector", "run SHOW SENDERS", "cannot list the collectors: %v", err)}
 	}
 
-	const renew = "run tnode collector renew FILE; see tnode help data/collectors#renew-a-file"
+	const renew = "run tnode collector renew FILE; see tnode help reference/collectors#renew-a-file"
 	hasOtherHost := slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Dnode != 0 && m.Dnode != s.Dnode })
 	for row := range senders.Data {
 		cell := func(column string) string {

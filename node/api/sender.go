@@ -113,7 +113,7 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	case missing: // the sender keeps the batch, but only an operator can end its retries
 		s.table.Refused(key, err.Error())
 	case errors.Is(err, errTransfer):
-		s.table.Deferred(key, err.Error()+"; if that repeats, a batch is too long for the link: see tnode help data/collectors#rate")
+		s.table.Deferred(key, err.Error()+"; if that repeats, a batch is too long for the link: see tnode help reference/collectors#rate")
 	case status >= http.StatusInternalServerError:
 		s.table.Deferred(key, err.Error())
 	case IsTelegraf(r) && status == http.StatusForbidden: // it keeps its batch, and a REVOKE retires a collector

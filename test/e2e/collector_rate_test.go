@@ -72,7 +72,7 @@ func TestCollectorRate(t *testing.T) {
 	}
 	agent.await(b, "/api/v2/write?bucket=plant", lines.String(), http.StatusNoContent, "")
 	_, findings := runTnode(t, "doctor", "--json", "-c", a.Conf)
-	checkContains(t, findings, "collector line2 at 127.0.0.1 would lose values", "data/collectors#renew-a-file")
+	checkContains(t, findings, "collector line2 at 127.0.0.1 would lose values", "reference/collectors#renew-a-file")
 
 	released, err := os.ReadFile("../../cli/collector/testdata/0.7.0-telegraf.conf")
 	file := filepath.Join(t.TempDir(), "tnode.conf")

@@ -149,7 +149,7 @@ func (o Overview) findArrivals(add addFinding) {
 	for _, object := range slices.Sorted(maps.Keys(buffers)) {
 		add(alarm.CollectorBufferFull, object, buffers[object].describe(),
 			"do not restart the collector, which would lose its buffer; after an outage it catches up by itself; "+
-				"otherwise correct its last error in SHOW SENDERS, or see tnode help data/collectors#rate")
+				"otherwise correct its last error in SHOW SENDERS, or see tnode help reference/collectors#rate")
 	}
 	for _, object := range o.sourcesIn(client.SourceSilent) {
 		add(alarm.NoData, object, "the cluster that replicates it here has stopped making contact for one or all of its vgroups",
