@@ -142,7 +142,8 @@ func printRelated(c *cli.Context, added notify.Target, earlier []notify.Target) 
 		case t.Name() == added.Name() && describe(t) != describe(added):
 			fmt.Fprintf(c.App.Writer, "Replaced %s, which was: %s\n", t.Name(), describe(t))
 		case t.Name() != added.Name() && t.HasAddressOf(added):
-			fmt.Fprintf(c.App.Writer, "This address also has %s: %s. To end that, run %s alerts remove %[1]s\n", t.Name(), describe(t), c.App.Name)
+			fmt.Fprintf(c.App.Writer, "This address also has %s: %s. To end that, run %s alerts remove %[1]s\n",
+				t.Name(), describe(t), c.App.Name)
 		}
 	}
 }

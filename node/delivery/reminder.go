@@ -207,7 +207,8 @@ func later(a, b time.Time) time.Time {
 // reminderMessage describes some trips, which are in time order.
 func (s *Service) reminderMessage(trips []valuealarm.Event) *dueMessage {
 	first := trips[0]
-	heading := "Still raised after " + printable.Duration(s.Now().Sub(first.At)) + ", and not acknowledged. The values are those at the start:"
+	heading := "Still raised after " + printable.Duration(s.Now().Sub(first.At)) +
+		", and not acknowledged. The values are those at the start:"
 	m := &dueMessage{ValueAlert: notify.ValueAlert{
 		Alarm:  first.Alarm,
 		State:  reminder,

@@ -195,7 +195,8 @@ func accountOf(view *meta.View, name sql.TableName) (account string, views []sql
 		}
 		owner, exists := view.User(v.Owner)
 		if !exists {
-			return "", fmt.Errorf("%s, the owner of the view %s, was dropped: name another with CREATE OR REPLACE VIEW ... OWNER", v.Owner, source)
+			return "", fmt.Errorf("%s, the owner of the view %s, was dropped: name another with CREATE OR REPLACE VIEW ... OWNER",
+				v.Owner, source)
 		}
 		views = append(views, source)
 		if !owner.Super {

@@ -159,7 +159,7 @@ func testIncreasePerDay(t *testing.T, c *programs.Cluster, p tab) {
 		writeLines(t, c, "plant", fmt.Sprintf("meter kwh=%di %d", reading, start.Add(hour*time.Hour).UnixMilli()))
 	}
 	p.followRange(start.Add(day/2), 2*day, "table", "meter", "field", "kwh", "daily", "kwh")
-	p.expect(".panel", "fell to 0 2 times, last at "+start.Add(26*time.Hour).UTC().Format(time.DateTime), "A 0 is skipped")
+	p.expect(".panel", "fell to zero 2 times, last at "+start.Add(26*time.Hour).UTC().Format(time.DateTime), "A 0 is skipped")
 	p.captureBoth("increase", ".u-over")
 	expect.Equal(t, p.csvColumn("kwh", "increase"), []string{"36", fmt.Sprint(5658 - 1060 + 27 + 200), "240"})
 	expect.Equal(t, strings.Contains(p.text("main"), "the mean of each"), false, "the caption calls the bars means")
@@ -171,7 +171,7 @@ func testIncreasePerDay(t *testing.T, c *programs.Cluster, p tab) {
 		writeLines(t, c, "plant", fmt.Sprintf("resets n=%di %d", reading, start.Add(time.Duration(n)*day/2).UnixMilli()))
 	}
 	p.followRange(start, 2*day, "table", "resets", "field", "n", "daily", "n")
-	p.expect(".panel", "fell to 0 2 times", "restarts from 0, choose that")
+	p.expect(".panel", "fell to zero 2 times", "restarts from 0, choose that")
 	p.show("n", "Increase per day, restarts from 0")
 	p.expect(".panel", "counts as a restart")
 	p.captureBoth("increase-restarts", ".u-over")

@@ -51,8 +51,9 @@ func randomMeter(random *rand.Rand, start time.Time) (m meter) {
 // increase returns what INCREASE gives for a period, through SQL. Its rules have a model of their own.
 func increase(t *testing.T, c *programs.Cluster, from, to float64, rollover string) float64 {
 	t.Helper()
-	statement := fmt.Sprintf("SELECT IFNULL(SUM(INCREASE(v%s)), 0) FROM plant.totaliser WHERE _ts >= %.0f000000 AND _ts < %.0f000000",
-		rollover, from, to)
+	literal := func(ms float64) string { return time.UnixMilli(int64(ms)).UTC().Format(time.RFC3339Nano) }
+	statement := fmt.Sprintf("SELECT IFNULL(SUM(INCREASE(v%s)), 0) FROM plant.totaliser WHERE _ts >= '%s' AND _ts < '%s'",
+		rollover, literal(from), literal(to))
 	rows := programs.Query(t, programs.Dial(t, c.Hosts[0]), statement)
 	if len(rows.Data) == 0 {
 		return 0

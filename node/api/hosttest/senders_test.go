@@ -128,8 +128,9 @@ func TestEndedTokenCountsOnlyWhileNothingIsStored(t *testing.T) {
 				r, err := http.NewRequest(http.MethodPost, "http://"+c.Hosts[0].HTTP+"/rest/sql", strings.NewReader("SELECT 1"))
 				vtest.Must(t, err)
 				r.Header.Set("Authorization", "Taosd "+login.Desc)
-				status, _ := testhost.Do(t, r)
-				expect.Equal(t, status, 401)
+				if _, answer := testhost.Do(t, r); !strings.Contains(answer, "Authentication failure") {
+					t.Fatalf("got %s", answer)
+				}
 				if stores {
 					sendBatch(t, c, "/write?db=d", "", []byte("m v=1"), 204)
 				}

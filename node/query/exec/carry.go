@@ -128,7 +128,8 @@ func (c *carrier) fillLast() {
 
 // current returns the value after the last row so far, and the time at which it lapses. It overwrites filled.
 func (c *carrier) current() (value col.Value, until int64) {
-	if until = c.lapse(); until == math.MinInt64 {
+	until = c.lapse()
+	if until == math.MinInt64 {
 		c.isStale = false
 		return col.Value{}, until
 	}

@@ -51,7 +51,8 @@ func (c *clock) seek(ts int64) {
 	length := minutesPerDay * c.minute
 	ts = min(max(ts, math.MinInt64+length), math.MaxInt64-length) // the bounds of its day must not overflow
 	start := floorDiv(ts, length) * length
-	if c.day = c.days[start]; c.day == nil {
+	c.day = c.days[start]
+	if c.day == nil {
 		c.day = c.evaluate(start)
 		alloc.Put(c.memory, c.days, start, c.day)
 	}

@@ -318,7 +318,8 @@ var sections = []struct {
 	}},
 	{"Held values and counters", []*Function{
 		{Name: sql.Held, params: params{anyClass.named("column"), holdLimit}, scalar: refuseHeld,
-			Description: "The held value of a column, for the clauses above. In a held function, it replaces the function's limit for that column.",
+			Description: "The held value of a column, for the clauses above. " +
+				"In a held function, it replaces the function's limit for that column.",
 			Example: "SELECT mark, _wstart, _wduration, _wpartial FROM well WHERE ts < '2026-03-01T06:02:00Z' " +
 				"STATE_WINDOW(HELD(mark, 45s))"},
 		{Name: sql.HeldAvg, Holds: true, params: params{signalX, holdLimit}, aggregate: figureMean.bind,
@@ -367,9 +368,11 @@ var sections = []struct {
 				"For a meter that shows 99999 and then 0, `rollover` is 100000. " +
 				"A new meter with a higher reading looks like consumption, so give it a new table.\n\n" +
 				"- `INCREASE(HELD(column, limit))` suits a meter that sends only changes. It gains nothing while a reading is held. " +
-				"If the next reading comes within `limit`, the step lies just before it. Otherwise it is spread over the time after `limit`. " +
+				"If the next reading comes within `limit`, the step lies just before it. " +
+				"Otherwise it is spread over the time after `limit`. " +
 				"A held state or key requires this form.\n" +
-				"- `INCREASE(IF(condition, x, NULL))`, or with 0, counts only the time in which a condition on the timestamp and tags is true. " +
+				"- `INCREASE(IF(condition, x, NULL))`, or with 0, " +
+				"counts only the time in which a condition on the timestamp and tags is true. " +
 				"A factor for that time, such as a price, multiplies the result, because it would make the readings jump.\n" +
 				"- A condition on another column is refused, because the step would bridge the excluded time.",
 			Example: "SELECT INCREASE(litres, 0) FROM well WHERE ts >= '2026-03-01T06:00:10Z'"},

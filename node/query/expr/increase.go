@@ -114,7 +114,8 @@ func bindCounter(c *call, a *Aggregate) (counters, error) {
 		v := c.args[1].value
 		rule.rollover = asFloat(v)
 		if rule.rollover < 0 {
-			return counters{}, c.invalidValue("rollover must be the reading at which the counter returns to 0, or 0 for a counter that restarts")
+			return counters{}, c.invalidValue("rollover must be the reading at which the counter returns to 0, " +
+				"or 0 for a counter that restarts")
 		}
 		if v.Type.Integer() {
 			rule.rollover, rule.rolloverRest = splitInteger(uint64(v.Int))

@@ -34,7 +34,7 @@ func TestColumnThatIsReadCannotBeDropped(t *testing.T) {
 		{"CREATE ALARM a ON d.plain WHEN flow > 1", "ALTER TABLE d.plain DROP COLUMN flow", "the alarm a"},
 		{"CREATE ALARM a ON d.pumps WHEN rpm > 1;CREATE ALARM b ON d.f1 WHEN flow > 1", flow, ""},
 		{stream + "MAX(flow) m FROM d.pumps" + hourly, flow, "the stream s"},
-		{stream + "MAX(rpm) m FROM d.pumps WHERE site = 1" + hourly, site, "the stream s"},
+		{stream + "MAX(rpm) m FROM d.pumps WHERE flow > 0" + hourly, flow, "the stream s"},
 		{stream + "MAX(*) FROM d.pumps" + hourly, flow, ""},
 		{stream + "MAX(flow) m FROM d.fans" + hourly, flow, ""},
 		{view + "SELECT flow FROM d.pumps", flow, "the view h.v"},
@@ -50,16 +50,18 @@ func TestColumnThatIsReadCannotBeDropped(t *testing.T) {
 		{view + "SELECT f.flow, p.flow g FROM d.plain f JOIN d.p1 p ON p.ts = f.ts;DROP TABLE d.plain", flow, ""},
 		{view + "SELECT flow FROM d.pumps;DROP VIEW h.v", flow, ""},
 	} {
-		bubble.Run(t, func(t *testing.T) {
-			c := startWithPumps(t)
-			c.Exec(strings.Split(test.definitions, ";")...)
-			_, err := c.Client.Query(t.Context(), test.drop)
-			if (err == nil) != (test.reader == "") || err != nil && !strings.Contains(err.Error(), "read by "+test.reader+":") {
-				t.Errorf("%s; %s: got %v, want the reader %q", test.definitions, test.drop, err, test.reader)
-			}
-			if err != nil {
-				c.CheckCells("SELECT flow, rpm, site FROM d.pumps", "1 2 1")
-			}
+		t.Run("", func(t *testing.T) {
+			bubble.Run(t, func(t *testing.T) {
+				c := startWithPumps(t)
+				c.Exec(strings.Split(test.definitions, ";")...)
+				_, err := c.Client.Query(t.Context(), test.drop)
+				if (err == nil) != (test.reader == "") || err != nil && !strings.Contains(err.Error(), "read by "+test.reader+":") {
+					t.Errorf("%s; %s: got %v, want the reader %q", test.definitions, test.drop, err, test.reader)
+				}
+				if err != nil {
+					c.CheckCells("SELECT flow, rpm, site FROM d.pumps", "1 2 1")
+				}
+			})
 		})
 	}
 }

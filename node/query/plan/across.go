@@ -21,7 +21,8 @@ func combinesTables(e sql.Expr) bool {
 func (p *planner) acrossTables(q *query, keys, values *exprList, names []sql.Expr) (stage, *exec.Aggregation, error) {
 	if hasHeldState(q.Window) {
 		return stage{}, nil, sql.UnsupportedUse("an aggregate across tables with STATE_WINDOW",
-			"each table has its own windows. Write PARTITION BY tbname, or for the total of each state PARTITION BY "+sql.Brief(q.windowInputs[0]))
+			"each table has its own windows. Write PARTITION BY tbname, "+
+				"or for the total of each state PARTITION BY "+sql.Brief(q.windowInputs[0]))
 	}
 	inner, tags, err := p.innerCalls(q, values.exprs)
 	if err != nil {

@@ -115,7 +115,8 @@ func (s *source) checkReading(x sql.Expr) error {
 				good = sql.Brief(x)
 			}
 			return sql.UnsupportedUse("INCREASE with a condition on the column "+sql.Brief(column), fmt.Sprintf(
-				"the step to the next reading would bridge the excluded time. For the gain in each state, select INCREASE(HELD(%[1]s, 1h)) "+
+				"the step to the next reading would bridge the excluded time. "+
+					"For the gain in each state, select INCREASE(HELD(%[1]s, 1h)) "+
 					"with PARTITION BY HELD(%[2]s, 1d). To skip bad readings, select INCREASE(%[1]s) with WHERE %[3]s IS NOT NULL",
 				sql.Brief(values.exprs[0]), sql.Brief(column), good))
 		}

@@ -80,7 +80,9 @@ func (p *planner) interpolate(q *query, keys []sql.Expr, spec exec.Interpolation
 	spec.Keys, spec.Time, spec.Values = exec.Indexes(0, r.partition), r.columns.index(q.src.time), nil
 	var own []sql.Expr
 	for _, c := range calls {
-		spec.Inputs, spec.Values, own = append(spec.Inputs, r.columns.add(c.arg)), append(spec.Values, values[c.index]), append(own, all[c.index])
+		spec.Inputs = append(spec.Inputs, r.columns.add(c.arg))
+		spec.Values = append(spec.Values, values[c.index])
+		own = append(own, all[c.index])
 	}
 	spec.SkipsNull = calls[0].notNull != nil
 	if spec.Required, err = q.readKeys(q.emptyPartitions(), keys); err != nil {

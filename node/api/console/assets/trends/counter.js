@@ -110,8 +110,12 @@ class CounterReader {
   /** @type {(series: Series) => string} */
   #of = ({ table }) => `tbname = ${quoteString(this.#layer.ownName(table))}`;
 
-  /** @type {(text: string) => number} */
-  #parseTime = (text) => Date.parse(text) + this.#shiftMs;
+  /**
+   * Unlike Date.parse, it keeps the fraction of a millisecond, which a rate over a few seconds would show.
+   *
+   * @type {(text: string) => number}
+   */
+  #parseTime = (text) => Date.parse(text) + Number(`0.${/\.\d{3}(\d+)/.exec(text)?.[1] ?? 0}`) + this.#shiftMs;
 
   /**
    * Returns the FIRST or the LAST reading on one side of a time, by table. It omits what a finer layer has supplied.

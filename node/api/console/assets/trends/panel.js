@@ -176,7 +176,7 @@ function fallNotice(series, { restarts }) {
   const total = (falls, key) => falls.reduce((sum, fall) => sum + fall[key], 0);
   const sentences = series.map(({ label, falls }) => {
     const [count, zeros, last] = [total(falls, 'count'), total(falls, 'zeros'), Math.max(...falls.map((fall) => fall.last))];
-    const toZero = zeros === count ? ' to 0' : '';
+    const toZero = zeros === count ? ' to zero' : '';
     return `${label || 'The counter'} fell${toZero} ${times(count)}, ${count === 1 ? '' : 'last '}at ${format.time(last)}. `;
   });
 

@@ -31,7 +31,7 @@ const flat = (time, end, value, count) => ({ time, end, mean: value, min: value,
 export function ratePoints(windows, range, readings) {
   return windows.flatMap((window) => {
     const [time, end] = [Math.max(window.time, readings.from), Math.min(window.end, readings.to, range.to)];
-    const knownMs = end - Math.max(time, range.from);
+    const knownMs = Math.round(1000 * (end - Math.max(time, range.from))) / 1000; // a time is exact only to a microsecond
     return knownMs > 0 ? [flat(time, end, rounded(1000 * window.increase / knownMs), window.count)] : [];
   });
 }
