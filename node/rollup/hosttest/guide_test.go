@@ -66,11 +66,11 @@ func (p heldPlant) pollThroughTwoGateways() {
 	p.Write("plant", lines...)
 }
 
-// checkReport checks the running hours and the energy in the guide's monthly report.
-func (p heldPlant) checkReport(t *testing.T, want string) {
+// checkHourlyMeans checks the sums of the hourly means of running and kw. They show for how long each series is held.
+func (p heldPlant) checkHourlyMeans(t *testing.T, want string) {
 	t.Helper()
 	awaitReady(p.Cluster)
-	p.CheckCells("SELECT SUM(hours), SUM(kwh) FROM ("+quoted(t, guide, `(SELECT _wstart.* AS kwh FROM history.*);`)+")", want)
+	p.CheckCells("SELECT SUM(running__avg), SUM(kw) FROM history.pumps", want)
 }
 
 func TestChangedTagEndsSeries(t *testing.T) {
@@ -78,7 +78,7 @@ func TestChangedTagEndsSeries(t *testing.T) {
 		p := startHeldPlant(t)
 		p.pollThroughTwoGateways()
 		p.createGuideStream(t, "are polled")
-		p.checkReport(t, "290 2900") // 288 hours, and the limit after each of the two series
+		p.checkHourlyMeans(t, "290 2900") // 288 hours, and the limit after each of the two series
 	})
 }
 
@@ -114,7 +114,7 @@ func TestChangelogRepairsFalseHours(t *testing.T) {
 		for i := range ends.Data {
 			p.Exec(strings.NewReplacer("TABLE", ends.Text(i, 0), "TIME", ends.Text(i, 1)).Replace(remove))
 		}
-		p.checkReport(t, "288 2880")
+		p.checkHourlyMeans(t, "288 2880")
 	})
 }
 
