@@ -14,7 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/seeds"
 )
 
-// This file has a case of TestTrendsDetails, which compares the points of charts with a naive model. Times are Unix milliseconds.
+// This file has a case of TestTrendsDetails, which compares charts with the readings, and with INCREASE in SQL.
+// Times are Unix milliseconds.
 
 type reading struct{ time, value float64 }
 
@@ -131,7 +132,7 @@ func (m meter) check(t *testing.T, c *programs.Cluster, mode string, from, to fl
 		rollover = ", 0"
 	}
 	var total float64
-	for i, point := range points {
+	for _, point := range points {
 		start, end := max(point.Time, from), min(point.End, to)
 		gain := point.Mean
 		switch mode {
@@ -144,9 +145,7 @@ func (m meter) check(t *testing.T, c *programs.Cluster, mode string, from, to fl
 			gain *= (end - start) / 1000
 		}
 		total += gain
-		if i%10 == 0 {
-			same("increase", start, gain, increase(t, c, start, end, rollover))
-		}
+		same("increase", start, gain, increase(t, c, start, end, rollover))
 	}
 
 	if mode != "" {
