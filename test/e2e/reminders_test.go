@@ -30,9 +30,6 @@ func subjectsFor(mail *mailserver.Server, name string) (subjects []string) {
 
 // The master is killed after a trip, its reminder, its escalation and its acknowledgement.
 func TestRemindersSurviveFailovers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes two minutes; the tests of node/delivery restart hosts on a simulated clock")
-	}
 	t.Parallel()
 	const repeat, after = 20 * time.Second, 50 * time.Second
 	s := startAlarmSite(t, 2)
