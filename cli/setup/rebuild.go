@@ -230,14 +230,22 @@ func keepOldNames(d *draft, lost invite.Offer) error {
 }
 
 // applySavedHosts makes this machine the first host, whichever it was before.
+// As in tnode join, the saved port applies only if the operator has set none.
 func applySavedHosts(ctx context.Context, d *draft, hosts []string) error {
+	hasOwnPort, port := conf.IsSet(d.text, "serverPort"), fmt.Sprint(d.config.ServerPort)
 	if err := applyHosts(ctx, d, hosts); err != nil {
 		return err
 	}
+	if hasOwnPort {
+		if err := d.set(conf.Setting{Key: "serverPort", Value: port}); err != nil {
+			return err
+		}
+	}
 
 	self := d.config.EndPoint()
+	former := net.JoinHostPort(d.config.FQDN, portOf(d.config.FQDN, hosts))
 	settings := []conf.Setting{{Key: "firstEp", Value: self}}
-	if i := slices.IndexFunc(hosts, func(host string) bool { return host != self }); i >= 0 {
+	if i := slices.IndexFunc(hosts, func(host string) bool { return host != self && host != former }); i >= 0 {
 		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[i]})
 	}
 	return d.set(settings...)

@@ -452,3 +452,35 @@ func TestFailedScheduleKeepsTheRecoveryKey(t *testing.T) {
 		t.Errorf("a key from the network: got %v, want a refusal", err)
 	}
 }
+
+// The lost host's port may be taken on the new machine.
+func TestRebuildKeepsConfiguredPort(t *testing.T) {
+	t.Parallel()
+	lost, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE plant VGROUPS 1")
+	key, dir := newRecoveryKey(t, lost), filepath.Join(t.TempDir(), "b")
+	mustRunTnode(t, "backup", "-c", lost.Conf, dir)
+	lost.Stop()
+
+	other := programs.FreePort(t)
+	for name, c := range map[string]struct{ line, set, want string }{
+		"no port":             {want: lost.Peer},
+		"a port in the file":  {line: fmt.Sprint("serverPort ", other), want: programs.LocalAddr(other)},
+		"a port in the flags": {set: fmt.Sprint("serverPort=", other), want: programs.LocalAddr(other)},
+	} {
+		path := filepath.Join(t.TempDir(), conf.FileName)
+		vtest.Must(t, os.WriteFile(path, fmt.Appendf(nil, "dataDir %s\n%s\n", t.TempDir(), c.line), 0o600))
+		command := []string{"init", "-c", path, "--from", dir, "--recovery-key", key, "--set", "fqdn=127.0.0.1"}
+		if c.set != "" {
+			command = append(command, "--set", c.set)
+		}
+		mustRunTnode(t, command...)
+
+		config, _, err := readConfig(path)
+		vtest.Must(t, err)
+		if config.EndPoint() != c.want || config.FirstEp != c.want || config.SecondEp != "" {
+			t.Errorf("%s: the host is %s, with firstEp %q and secondEp %q; want %s alone",
+				name, config.EndPoint(), config.FirstEp, config.SecondEp, c.want)
+		}
+	}
+}
