@@ -74,10 +74,9 @@ func TestRebuildBesideTheOldArbitrator(t *testing.T) {
 		t.Fatal(out)
 	}
 	mustRunTnode(t, command...)
-	a.Start()
-	await(t, "the rebuild ends", func() bool {
+	a.Start().AwaitWhileRunning("the rebuild ends", func() (bool, string) {
 		code, out := runTnode(t, command...)
-		return code == 0 && strings.Contains(out, "schedule are restored")
+		return code == 0 && strings.Contains(out, "schedule are restored"), out
 	})
 	await(t, "the first new backup displaces the old one", func() bool {
 		_, err := os.Stat(old[0])

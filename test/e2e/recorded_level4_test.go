@@ -56,9 +56,10 @@ func rebuildFromShare(t *testing.T, share, key string) *process {
 	t.Helper()
 	rebuilt := newHost(t, "", "")
 	command := []string{"init", "-c", rebuilt.Conf, "--set", "fqdn=127.0.0.1", "--from", share, "--recovery-key", key}
-	mustRunTnode(t, command...)
-	rebuilt.Start()
-	programs.AwaitSeen(t, "the rebuild ends", func() (bool, string) {
+	if out := mustRunTnode(t, command...); !strings.Contains(out, "This host is "+rebuilt.Peer+".") {
+		t.Fatalf("the host has not kept its endpoint %s: %s", rebuilt.Peer, out)
+	}
+	rebuilt.Start().AwaitWhileRunning("the rebuild ends", func() (bool, string) {
 		code, out := runTnode(t, command...)
 		return code == 0 && strings.Contains(out, "are restored"), out
 	})

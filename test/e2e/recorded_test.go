@@ -6,7 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // A recording is an archive of the state that one version left after all its processes were
@@ -62,6 +65,7 @@ func TestOlderReleaseIsRefused(t *testing.T) {
 func readRecording(t *testing.T, archive string) {
 	dir := t.TempDir()
 	runCommand(t, "tar", "--no-same-owner", "-xzf", archive, "-C", dir)
+	checkRecordedPorts(t, dir)
 	want, err := os.ReadFile(filepath.Join(dir, "rows"))
 	if err != nil {
 		t.Fatal(err)
@@ -111,6 +115,34 @@ func readRecording(t *testing.T, archive string) {
 		return
 	}
 	checkLevel7State(t, dir)
+}
+
+var loopbackEndPoint = regexp.MustCompile(`127(?:\.\d+){3}:(\d{5})`)
+
+// checkRecordedPorts checks that no other test can get a port that the recording in dir names.
+func checkRecordedPorts(t *testing.T, dir string) {
+	t.Helper()
+	const maxMetadataBytes = 256 << 10 // the WAL files are far larger
+	var ports []int
+	vtest.Must(t, filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		if err != nil || !info.Mode().IsRegular() || info.Size() > maxMetadataBytes {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		for _, match := range loopbackEndPoint.FindAllSubmatch(content, -1) {
+			port, _ := strconv.Atoi(string(match[1])) // it has five digits
+			ports = append(ports, port)
+		}
+		return err
+	}))
+
+	if len(ports) == 0 {
+		t.Fatal("found no endpoint in the recording")
+	}
+	ports = slices.DeleteFunc(ports, programs.IsRecordedPort)
+	if len(ports) > 0 {
+		t.Fatalf("another test may use a port of this recording: add %d to recordedPorts in test/support/programs", slices.Min(ports))
+	}
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are

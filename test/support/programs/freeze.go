@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -29,9 +30,18 @@ func Freeze(p *os.Process) error {
 
 // isRunning reports whether the thread with the given stat file has neither stopped nor exited.
 func isRunning(statFile string) bool {
+	state := threadState(statFile)
+	return state != "" && !strings.ContainsAny(state, "TtZX")
+}
+
+// threadState returns the letter of a thread's state, or "" if the thread is gone.
+func threadState(statFile string) string {
 	stat, err := os.ReadFile(statFile)
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:]) // the state follows the name
-	return err == nil && len(fields) > 0 && !bytes.ContainsAny(fields[0], "TtZX")
+	if err != nil || len(fields) == 0 {
+		return ""
+	}
+	return string(fields[0])
 }
 
 // Freeze suspends the process until Thaw is called.

@@ -18,7 +18,13 @@ import (
 func AwaitServing(t testing.TB, p *Process) {
 	t.Helper()
 	c := Dial(t, p)
-	Await(t, "the host serves", func() bool { return AcceptsStatements(c, p) })
+	Await(t, "the host serves", func() bool {
+		t.Helper()
+		if p.hasExited() {
+			t.Fatalf("the host at %s has exited before it served", p.Peer)
+		}
+		return AcceptsStatements(c, p)
+	})
 }
 
 // AwaitInSync waits until both hosts are in sync and the arbitrator is idle.

@@ -3,6 +3,7 @@ package programs
 import (
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -23,12 +24,23 @@ func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + int(ports.Add(2)%20_000)
-		if reserve(t, port) && isFree(LocalAddr(port)) && isFree(LocalAddr(port+1)) {
+		if !IsRecordedPort(port) && reserve(t, port) && isFree(LocalAddr(port)) && isFree(LocalAddr(port+1)) {
 			return port
 		}
 	}
 	t.Fatal("no port is free")
 	return 0
+}
+
+// recordedPorts has the lowest port of each recording in test/e2e/testdata. A recording has at most recordedPortSpan ports.
+var recordedPorts = []int{12030, 12944, 16368, 18592, 22792, 28592}
+
+const recordedPortSpan = 64
+
+// IsRecordedPort reports whether a recording may name port. FreePort never returns such a port, because a host that
+// starts from a recording dials it, and so does tnode init --from.
+func IsRecordedPort(port int) bool {
+	return slices.ContainsFunc(recordedPorts, func(lowest int) bool { return lowest <= port && port < lowest+recordedPortSpan })
 }
 
 // reserve keeps other test processes from choosing port until t ends, also while the program

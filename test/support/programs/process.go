@@ -213,6 +213,28 @@ func AwaitSeen(t testing.TB, what string, cond func() (ok bool, seen string)) {
 	wait.UntilSeen(t, what, cond)
 }
 
+// AwaitWhileRunning is like AwaitSeen, but fails at once if the process exits.
+func (p *Process) AwaitWhileRunning(what string, cond func() (ok bool, seen string)) {
+	p.t.Helper()
+	AwaitSeen(p.t, what, func() (bool, string) {
+		p.t.Helper()
+		ok, seen := cond()
+		if !ok && p.hasExited() {
+			p.t.Fatalf("%s: %s at %s has exited: %s", what, p.Name, p.Peer, seen)
+		}
+		return ok, seen
+	})
+}
+
+// hasExited reports whether the process has exited by itself. It leaves the exit status to StopWith.
+func (p *Process) hasExited() bool {
+	if p.Cmd == nil {
+		return false
+	}
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", p.Cmd.Process.Pid)) // the pattern is valid
+	return len(threads) == 1 && threadState(threads[0]) == "Z"
+}
+
 // AwaitAfter is AwaitSeen for something that the product may delay on purpose, by up to delay.
 func AwaitAfter(t testing.TB, delay time.Duration, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
