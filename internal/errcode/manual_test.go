@@ -76,7 +76,8 @@ func readEntries(t *testing.T) (entries []entry) {
 const introduction = "# Error codes\n\n" +
 	"<!-- From internal/errcode/errcode.go, by: go test ./internal/errcode -run Manual -golden -->\n\n" +
 	"A statement that fails returns a code and a text. The shell prints the code in hexadecimal, and `/rest/sql` as a decimal number.\n" +
-	"To look an error up, give `tnode help` its code, or paste the whole message in quotes.\n\n" +
+	"To look an error up, give `tnode help` its code, or paste the whole message in quotes.\n" +
+	"Unless its entry has a line \"Retry\", a statement fails again until the cause is gone.\n\n" +
 	"Two failures leave a partial result. A failed `INSERT` into several tables may have stored the rows of some of them.\n" +
 	"And if a query fails while its result is being sent, the response is not valid JSON, and its last line gives the reason.\n"
 
@@ -85,7 +86,6 @@ var retryAdvice = map[outcome.Outcome]string{
 		"A row with an explicit timestamp is safe: it replaces itself.",
 	outcome.Elsewhere: "yes, on another host if possible.",
 	outcome.Later:     "yes, after a pause.",
-	outcome.Refused:   "not until the cause is gone.",
 }
 
 func outcomeOf(code uint16) outcome.Outcome { return outcome.Of(&outcome.CodedError{Code: code}) }
@@ -133,7 +133,11 @@ func TestManual(t *testing.T) {
 		if len(e.texts) > 0 {
 			fmt.Fprintf(&page, "%s`%s`\n", manual.ErrorTextLabel, strings.Join(e.texts, "` or `"))
 		}
-		fmt.Fprintf(&page, "- Decimal: %d\n- Retry: %s\n- See %s.\n", e.code, retryAdvice[outcomeOf(e.code)], linkTo(t, e.remedy))
+		fmt.Fprintf(&page, "- Decimal: %d\n", e.code)
+		if advice, ok := retryAdvice[outcomeOf(e.code)]; ok {
+			fmt.Fprintf(&page, "- Retry: %s\n", advice)
+		}
+		fmt.Fprintf(&page, "- See %s.\n", linkTo(t, e.remedy))
 	}
 	golden.Check(t, "../../../docs/reference/error-codes.md", []byte(page.String()))
 }
