@@ -149,6 +149,14 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	}
 }
 
+// CommitEmpty commits an entry without data, like the first one of a leader. A replica that lacks the entry can no
+// longer be elected. The state machine does not see it, and it needs no second copy (Placement.DegradeAfter).
+func (h *Host) CommitEmpty(ctx context.Context, g id.Group) error {
+	return h.request(ctx, g, func(ticket uint64) core.Event {
+		return core.Propose{Group: g, Tickets: []uint64{ticket}, Data: [][]byte{nil}}
+	})
+}
+
 // ConfirmCopies returns nil once the committed entries of g have the copies that its Placement
 // requires. Propose includes this step. Any error wraps ErrUnknownOutcome: the entries are stored,
 // but must not be acknowledged.

@@ -15,7 +15,8 @@ import (
 // The leader adds two checks, whose state lasts for its term:
 //
 //   - It refuses proposals while no second copy keeps up (lacksCopy). A replica keeps up if it
-//     responds and has the entries that were committed a second ago.
+//     responds and has the entries that were committed a second ago. An empty entry is no write, so it
+//     needs no second copy.
 //   - An entry that was already in flight can still commit with one copy. The shell therefore sends
 //     ConfirmCopies before it acknowledges any write.
 //

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -78,7 +79,8 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 	if !g.ready() {
 		return g.notLeader()
 	}
-	if m.lacksCopy(g) {
+	hasData := slices.ContainsFunc(e.Data, func(data []byte) bool { return len(data) > 0 })
+	if hasData && m.lacksCopy(g) {
 		return ErrOneCopy
 	}
 

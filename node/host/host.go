@@ -128,6 +128,7 @@ type Groups interface {
 	Form(ctx context.Context, g id.Group) error
 	Drop(ctx context.Context, g id.Group) error
 	Propose(ctx context.Context, g id.Group, data []byte) (any, error)
+	CommitEmpty(ctx context.Context, g id.Group) error
 	Read(ctx context.Context, g id.Group) error
 	ChangeMembers(ctx context.Context, g id.Group, c consensus.Change) error
 	Transfer(ctx context.Context, g id.Group, to id.Replica) error

@@ -28,6 +28,7 @@ const (
 	methodTransfer   = "group.transfer"  // transfer leadership: replica u64, to the leader of the group
 	methodLeads      = "group.leads"     // find the leader: empty; any host but the group's leader rejects it
 	methodFence      = "group.fence"     // prove leadership with a new log entry: empty, to the leader of a vgroup
+	methodOutdate    = "group.outdate"   // commit an empty entry, or fail: empty, to the leader of a vgroup; needs level 8
 	methodIntact     = "group.intact"    // confirm that the leader has all rows: empty -> term history, to the leader of the group
 	methodOwnReport  = "host.ownreport"  // get status without an mnode leader: nothing -> the receiver's status report, to any host
 	methodCachedView = "host.cachedview" // replace a missing View: nothing -> the receiver's View, to any host
@@ -76,6 +77,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodIntact, h.serveIntact)
 	h.Handle(methodVerify.Serve(h.serveVerify))
 	h.Handle(methodFence, h.serveFence)
+	h.Handle(methodOutdate, h.serveOutdate)
 	h.Handle(methodHealthCheck.Serve(h.serveHealthCheck))
 	h.Handle(methodPositions.Serve(h.servePositions))
 	h.Handle(methodDiscard, serveDiscard)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -238,6 +239,8 @@ func (h *Host) serveSuccession(ctx context.Context, _ id.Group, q successionRequ
 		}
 		if q.Waited < delay {
 			delay = math.MaxInt64 // Succeed then only looks for a running original
+		} else if err := h.outdateLogs(ctx, v, q.Stale); err != nil {
+			return successionResponse{Obstacle: err.Error()}, nil //nolint:nilerr // it is the answer
 		}
 		done, err := m.Succeed(ctx, c, delay)
 		if refusal, ok := errors.AsType[*meta.Error](err); ok {
@@ -249,6 +252,7 @@ func (h *Host) serveSuccession(ctx context.Context, _ id.Group, q successionRequ
 		h.log.Info("stale data directory replaced; its host copies all rows again", "end_point", q.EndPoint)
 	}
 
+	// The original may have fetched those entries before the dnode was bound to the new key.
 	v = m.mnode.View()
 	if err := h.outdateLogs(ctx, v, q.Stale); err != nil {
 		return a, err
@@ -257,18 +261,39 @@ func (h *Host) serveSuccession(ctx context.Context, _ id.Group, q successionRequ
 	return a, err
 }
 
-// outdateLogs commits an entry in each vgroup of a directory that v has replaced. The directory stays a member
-// until its successor has caught up, so its original could otherwise return, and win the arbitrator's vote in an idle group.
-func (h *Host) outdateLogs(ctx context.Context, v *meta.View, replaced id.UUID) error {
+// outdateLogs commits an entry in each vgroup of a stale directory. The directory stays a member until its
+// successor has caught up, so its original could otherwise return, and win the arbitrator's vote in an idle group.
+func (h *Host) outdateLogs(ctx context.Context, v *meta.View, stale id.UUID) error {
 	for _, g := range v.Groups {
-		if _, isMember := g.MemberByUUID(replaced); !isMember || g.State != meta.Formed || g.ID == id.Mnode {
+		if _, isMember := g.MemberByUUID(stale); !isMember || g.State != meta.Formed || g.ID == id.Mnode {
 			continue
 		}
-		if !h.fenceAmong(ctx, g.ID, slices.DeleteFunc(g.DataMembers(), v.DirectoryLost)) {
-			return fmt.Errorf("vgroup %d has no master that could shut out the old identity", g.ID)
+		others := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.UUID == stale || v.DirectoryLost(m) })
+		if err := h.outdateAmong(ctx, g.ID, others); err != nil {
+			return fmt.Errorf("vgroup %d cannot store the log entry that shuts out the old identity: %w", g.ID, err)
 		}
 	}
 	return nil
+}
+
+// outdateAmong returns nil once one of members has committed an entry in g. Unlike for fenceAmong, leading is not enough.
+func (h *Host) outdateAmong(ctx context.Context, g id.Group, members []meta.Member) error {
+	cause := errors.New("no other host responds as its master")
+	for _, m := range members {
+		_, err := h.try(ctx, m.UUID, g, methodOutdate, nil)
+		if err == nil {
+			return nil
+		}
+		if _, follows := errors.AsType[*consensus.NotLeaderError](err); !follows {
+			cause = err
+		}
+	}
+	return cause
+}
+
+// serveOutdate serves methodOutdate.
+func (h *Host) serveOutdate(ctx context.Context, _ id.UUID, g id.Group, _ []byte) ([]byte, error) {
+	return nil, h.groups.CommitEmpty(ctx, g)
 }
 
 // checkSuccession returns why the directory of q must stay, or nil.

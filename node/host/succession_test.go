@@ -1,10 +1,12 @@
 package host
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -34,6 +36,9 @@ func TestSuccessionConditions(t *testing.T) {
 			time.Sleep(30 * time.Second)
 		}, waits},
 		"the master is damaged": {func(_ *testing.T, s setUp) { s.a.fakeShard(s.group).damaged.Store(true) }, "intact master"},
+		"the master's disk is full": {func(_ *testing.T, s setUp) {
+			s.a.groups.DiskSpace(true)
+		}, "shuts out the old identity: no disk space"},
 		"there were two masters": {func(_ *testing.T, s setUp) {
 			s.request.Terms[s.group] = terms.History{{Term: 1000, Leader: 1, First: 1, Last: 2}}.Encode()
 		}, "differs from the master's"},
@@ -82,31 +87,41 @@ func TestSuccessionConditions(t *testing.T) {
 
 // The good host dies at the instant of the approval, and the original of the stale directory returns.
 func TestReplacedOriginalIsNotElected(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		_, a, b := startPair(t)
-		a.Host.open = func(spec Spec) (Shard, error) {
-			s, err := openFakeShard(spec)
-			return fencingShard{s, a, spec.Group}, err
-		}
-		g := createDemo(t, a, 1).Groups[0]
-		time.Sleep(time.Second)
-		own, _ := b.groups.Status(g)
-		q := successionRequest{
-			Stale: b.Self(), Successor: id.UUID{9}, EndPoint: addrB, Waited: time.Minute,
-			Terms: map[id.Group][]byte{g: own.Terms.Encode()},
-		}
-		b.kill()
-		time.Sleep(2 * time.Minute)
-		before, _ := a.groups.Status(g)
+	for name, degrade := range map[string]time.Duration{"writable": 0, "DEGRADE refuses writes": 24 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) { checkOriginalIsNotElected(t, degrade) })
+		})
+	}
+}
 
-		if answer, err := methodSucceed.Call(t.Context(), a.Forward, id.Mnode, q); err != nil || answer.View == nil {
-			t.Fatalf("got %q and %v, want a successor", answer.Obstacle, err)
+func checkOriginalIsNotElected(t *testing.T, degrade time.Duration) {
+	_, a, b := startPair(t)
+	g := createDemo(t, a, 1).Groups[0]
+	if err := a.Exec(t.Context(), command.SetDegrade{Database: "demo", After: degrade}); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(time.Second)
+	own, _ := b.groups.Status(g)
+	q := successionRequest{
+		Stale: b.Self(), Successor: id.UUID{9}, EndPoint: addrB, Waited: time.Minute,
+		Terms: map[id.Group][]byte{g: own.Terms.Encode()},
+	}
+	b.kill()
+	time.Sleep(2 * time.Minute)
+	before, _ := a.groups.Status(g)
+
+	if answer, err := methodSucceed.Call(t.Context(), a.Forward, id.Mnode, q); err != nil || answer.View == nil {
+		t.Fatalf("got %q and %v, want a successor", answer.Obstacle, err)
+	}
+	if degrade != 0 {
+		if _, err := a.groups.Propose(t.Context(), g, []byte("row")); !errors.Is(err, core.ErrOneCopy) {
+			t.Errorf("a write with one copy: got %v, want %v", err, core.ErrOneCopy)
 		}
-		a.kill()
-		b.start()
-		time.Sleep(time.Minute)
-		if s, _ := b.groups.Status(g); s.Term > before.Term || s.Leader == b.Self() {
-			t.Errorf("the old identity has reached term %d, with the leader %s", s.Term, s.Leader)
-		}
-	})
+	}
+	a.kill()
+	b.start()
+	time.Sleep(time.Minute)
+	if s, _ := b.groups.Status(g); s.Term > before.Term || s.Leader == b.Self() {
+		t.Errorf("the old identity has reached term %d, with the leader %s", s.Term, s.Leader)
+	}
 }

@@ -378,3 +378,21 @@ func TestRevertedHostHealsUnderLoad(t *testing.T) {
 	checkSameDigests(t, c, a, b, uint64(rows))
 	await(t, "the alarm clears", func() bool { return !strings.Contains(programs.ActiveAlarms(t, onA), "STALE_DIRECTORY") })
 }
+
+// DEGRADE NEVER refuses all writes until the succession has ended, so the succession must need none.
+func TestRevertedHostHealsWhileWritesAreRefused(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPairWithTable(t, "replaceStaleAfter 6s")
+	var revert func() func()
+	whileFrozen(t, b, func() { revert = saveDataDir(t, b) })
+	awaitInSync(t, c)
+	query(t, c, "ALTER DATABASE d DEGRADE NEVER")
+	insertRows(t, c, 0, 10)
+	b.Stop()
+	revert()
+
+	b.Start().AwaitLog("nothing is left to do")
+	awaitInSync(t, c)
+	insertRows(t, c, 10, 20)
+	checkSameDigests(t, c, a, b, 20)
+}
