@@ -3,6 +3,7 @@ package sql
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -37,8 +38,8 @@ var Grammar = []Topic{{
 		"(0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
 		"DEFAULT_POLICY is the retention policy by which clients of InfluxDB reach this database. " +
 		"DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL and REPLICATE have their own topics. " +
-		"TDengine's other options in the table are accepted and have no effect, and so are UPDATE 1, UPDATE 2, ENCRYPT_ALGORITHM 'none', " +
-		strings.ToUpper(strings.Join(ignoredDatabaseOptions, ", ")) + ".",
+		"These options of TDengine are accepted and have no effect: DURATION, UPDATE 1, UPDATE 2, ENCRYPT_ALGORITHM 'none', " +
+		strings.ToUpper(strings.Join(slices.Concat(inertOptions, ignoredDatabaseOptions), ", ")) + ".",
 	Table:    optionTable,
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
 }, {
@@ -680,9 +681,18 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 
 // The tables in Grammar are generated from the parser's own tables.
 
+// inertOptions names the entries of options that have no effect. The manual omits their ranges and defaults.
+var inertOptions = strings.Fields(`quorum strict wal_level wal wal_fsync_period fsync wal_retention_period cache blocks buffer
+	pages pagesize cachemodel cachesize cachelast comp minrows maxrows stt_trigger single_stable table_prefix
+	table_suffix tsdb_pagesize schemaless comment`)
+
 func optionTable() [][]string {
 	rows := [][]string{{"option", "values", "default"}}
 	for _, o := range options {
+		if slices.Contains(inertOptions, o.name()) {
+			continue
+		}
+
 		_, defaultValue, _ := strings.Cut(o.defaultSetting().String(), " ")
 		if o.names == "replica" {
 			defaultValue = "by hosts"
