@@ -1,5 +1,12 @@
 # Installs the site of the README on Debian. A further run adds only what is missing.
 # See tnode help operate/packages#install-with-ansible.
+#
+# Limits:
+# - It resets the password of root, and changes no other password. If a collector's file is lost,
+#   name another account in the inventory, because a running collector may have the old password.
+# - It neither upgrades the packages nor replaces a host.
+# - It leaves a repair alone: a host that you have stopped or disabled stays off, and so do backups
+#   after tnode backup schedule --off.
 
 - name: Install the packages
   hosts: data:arbitrator
