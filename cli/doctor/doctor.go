@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -140,7 +141,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 		}
 	}
 	return slices.Concat(checkUnits(h.Config), checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
-		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), checkZoneRules(h.PID)}, service)
+		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID), checkZoneRules(h.PID)}, checkDataLimit(h.PID), service)
 }
 
 // checkUnits reports the durations and sizes without a unit in the configuration file.
@@ -250,16 +251,31 @@ func checklistFindings(steps []client.SetupStep) (list []Finding) {
 	return list
 }
 
-// checkOpenFiles checks the open file limit of process pid, or of this process if pid is 0. The limit of a
-// service usually differs from that of a shell.
-func checkOpenFiles(pid int) Finding {
+// limitsOf returns the limits of process pid, or of this process if pid is 0. The limits of a
+// service usually differ from those of a shell.
+func limitsOf(pid int) (procfs.ProcLimits, error) {
 	// Unlike /proc, prlimit(2) needs CAP_SYS_RESOURCE for a process of another user, which root lacks in
 	// most containers.
-	var limits procfs.ProcLimits
 	process, err := procfs.NewProc(cmp.Or(pid, os.Getpid()))
-	if err == nil {
-		limits, err = process.Limits()
+	if err != nil {
+		return procfs.ProcLimits{}, err
 	}
+	return process.Limits()
+}
+
+// checkDataLimit says so if process pid runs under ulimit -d. The limit may be intended, so it is no warning.
+func checkDataLimit(pid int) []Finding {
+	limits, err := limitsOf(pid)
+	if err != nil || limits.DataSize == math.MaxUint64 { // checkOpenFiles reports the error
+		return nil
+	}
+	return []Finding{okFinding("memory", "ulimit -d is %d MiB, and tnode sizes itself by at most two thirds of that; "+
+		"raise it by half to let tnode use the whole amount", limits.DataSize>>20)}
+}
+
+// checkOpenFiles checks the open file limit of process pid.
+func checkOpenFiles(pid int) Finding {
+	limits, err := limitsOf(pid)
 	if err != nil {
 		return warning("files", "", "cannot read the open file limit: %v", err)
 	}
