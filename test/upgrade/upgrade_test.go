@@ -46,6 +46,7 @@ func TestRollingUpgrade(t *testing.T) {
 		"held values":      upgradeHeldValues,
 		"counters":         upgradeCounters,
 		"alarms on values": upgradeAlarms,
+		"definitions":      upgradeDefinitions,
 		"pipes":            upgradePipes,
 		"future rows":      upgradeFutureLimit,
 		"tools":            mixTools,
