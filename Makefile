@@ -181,7 +181,7 @@ sim-short:
 spin: ## visit every state of a model of the quorum; each removed rule must fail there: ONLY= selects configurations (spin, gcc)
 	$(GO) run ./test/spin -only '$(or $(ONLY),*)'
 
-hunt: ## search for bugs with fresh seeds: TIME=10m, ONLY="quorum pipes rollups alarms model queries"
+hunt: ## search for bugs with fresh seeds: TIME=10m, ONLY="quorum pipes rollups alarms model queries model-pipes model-sites"
 	test/hunt $(or $(TIME),10m) $(ONLY)
 
 # New inputs are shortened ten times only: Go's minute for each would be all of TIME.

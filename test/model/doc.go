@@ -4,8 +4,8 @@
 //
 // A failing run prints the command that replays it.
 //
-//	go test ./test/model               a short run for each cluster layout
-//	make hunt ONLY=model TIME=20m      longer runs with fresh seeds
+//	go test ./test/model                                       a short run for each cluster layout
+//	make hunt ONLY="model model-pipes model-sites" TIME=20m    longer runs with fresh seeds
 //
 // The layouts are one host, a pair with and without a trash, three hosts, and two
 // clusters that are joined by a one-way pipe or by pipes in both directions. In the
