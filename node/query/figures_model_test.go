@@ -210,31 +210,146 @@ func (c modelCall) gains(t *modelTable) modelCurve {
 		}
 	}
 
-	since, a, rollover := 0, null, float64(c.option)
-	dropTick, high, low, added := 0, null, null, 0.0 // of the last jump, if that was a drop
+	var readings []modelReading
 	for tick := range modelTicks {
-		b := c.x.eval(t, t.rows[tick], tick)
-		if math.IsNaN(b) {
-			continue
+		if v := c.x.eval(t, t.rows[tick], tick); !math.IsNaN(v) {
+			readings = append(readings, modelReading{tick: tick, value: v})
 		}
-		step, isJump := b-a, 10*math.Abs(b-a) > max(a, b)
-		switch wrapped := rollover - a + b; {
-		case isJump && b < a:
-			step = choose(rollover == 0, b, choose(wrapped >= 0 && wrapped <= rollover/10, wrapped, null))
-			dropTick, high, low, added = since, a, b, choose(math.IsNaN(step), 0, step)
-		case isJump:
-			if rollover != 0 && tick-dropTick <= modelDay && 10*b >= 9*high {
-				step = b - high - added - (a - low)
-			}
-			high = null
-		}
+	}
+	for i, step := range modelSteps(readings, float64(c.option)) {
+		since, tick := readings[i].tick, readings[i+1].tick
 		first := min(since+limit, tick-1)
 		for at := first; at < tick && !math.IsNaN(step); at++ {
 			gains[at] = step / float64(tick-first)
 		}
-		since, a = tick, b
 	}
 	return gains
+}
+
+type modelReading struct {
+	tick      int
+	value     float64
+	isBridged bool // a glitch has been removed just before it
+}
+
+func isModelJump(a, b modelReading) bool { return 10*math.Abs(b.value-a.value) > max(a.value, b.value) }
+
+// modelStep returns the step between two true readings.
+func modelStep(a, b modelReading, rollover float64) float64 {
+	if b.value > a.value || !isModelJump(a, b) {
+		return b.value - a.value
+	}
+	wrapped := rollover - a.value + b.value
+	return choose(rollover == 0, b.value, choose(wrapped >= 0 && wrapped <= rollover/10, wrapped, null))
+}
+
+// modelSteps returns the step after each reading but the last.
+func modelSteps(readings []modelReading, rollover float64) (steps []float64) {
+	kept := slices.Clone(readings)
+	for _, withRollovers := range []bool{false, true} {
+		for rollover != 0 {
+			glitches := modelGlitches(kept, rollover, withRollovers)
+			if len(glitches) == 0 {
+				break
+			}
+			kept = withoutShortest(kept, glitches)
+		}
+	}
+
+	for i := 1; i < len(kept); i++ {
+		rest := modelStep(kept[i-1], kept[i], rollover)
+		for at := len(steps); readings[at+1].tick != kept[i].tick; at++ {
+			if isModelJump(readings[at], readings[at+1]) {
+				steps = append(steps, null)
+			} else {
+				steps = append(steps, readings[at+1].value-readings[at].value)
+				rest -= steps[at]
+			}
+		}
+		steps = append(steps, rest)
+	}
+	return steps
+}
+
+// modelGlitch lies between two ticks.
+type modelGlitch struct{ from, to, cost int }
+
+// withoutShortest removes the glitches whose cost has as many bits as the first, unless they overlap a better one.
+func withoutShortest(kept []modelReading, glitches []modelGlitch) []modelReading {
+	var removed []modelGlitch
+	for _, g := range glitches {
+		overlaps := slices.ContainsFunc(removed, func(other modelGlitch) bool { return g.from < other.to && other.from < g.to })
+		if !overlaps && math.Logb(float64(g.cost)) == math.Logb(float64(glitches[0].cost)) {
+			removed = append(removed, g)
+			kept = slices.DeleteFunc(kept, func(r modelReading) bool { return g.from < r.tick && r.tick < g.to })
+			kept[slices.IndexFunc(kept, func(r modelReading) bool { return r.tick == g.to })].isBridged = true
+		}
+	}
+	return kept
+}
+
+// modelGlitches tries all pairs of readings around each drop. It returns the best glitch of each, the best first.
+func modelGlitches(r []modelReading, rollover float64, withRollovers bool) (glitches []modelGlitch) {
+	for drop := range len(r) - 1 {
+		if !withRollovers && !math.IsNaN(modelStep(r[drop], r[drop+1], rollover)) {
+			continue
+		}
+		best := modelGlitch{cost: math.MaxInt}
+		for a := drop; a >= 0; a-- {
+			for b := drop + 1; b < len(r); b++ {
+				cost := int(modelTick.Milliseconds()) * (r[b].tick - r[a].tick)
+				if a < drop {
+					cost += cost / 4
+				}
+				if cost < best.cost && isModelGlitch(r[a:b+1], drop-a, rollover) {
+					best = modelGlitch{r[a].tick, r[b].tick, cost}
+				}
+			}
+		}
+		if best.cost < math.MaxInt {
+			glitches = append(glitches, best)
+		}
+	}
+	slices.SortStableFunc(glitches, func(x, y modelGlitch) int { return x.cost - y.cost })
+	return glitches
+}
+
+// isModelGlitch reports whether the inner readings of r explain a drop after r[drop].
+func isModelGlitch(r []modelReading, drop int, rollover float64) bool {
+	last := len(r) - 1
+	a, b, depth := r[0], r[last], r[drop].value-r[drop+1].value
+	hasJumps := isModelJump(a, r[1]) && isModelJump(r[drop], r[drop+1]) && isModelJump(r[last-1], b)
+	if depth <= 0 || !hasJumps || a.value == 0 || b.tick-a.tick > modelDay {
+		return false
+	}
+
+	// The counter must not count half of the drop, up to any jump on the way from the drop to a, and then to b.
+	var outwards []int
+	for i := range last {
+		if i < drop {
+			outwards = slices.Insert(outwards, 0, i)
+		} else if i > drop {
+			outwards = append(outwards, i)
+		}
+	}
+	counted := 0.0
+	for _, i := range outwards {
+		step, isJump := r[i+1].value-r[i].value, isModelJump(r[i], r[i+1])
+		isSmall := !isJump || step > 0 && step <= depth/8
+		counted += choose(isSmall && !r[i+1].isBridged, step, 0)
+		if isJump && counted > depth/2 {
+			return false
+		}
+	}
+
+	switch {
+	case !isModelJump(a, b):
+		return true
+	case b.value > a.value:
+		return drop == 0 || drop == last-1 || b.value-a.value <= depth/8
+	}
+	whole, part := modelStep(a, b, rollover), modelStep(r[drop], r[drop+1], rollover)
+	return !math.IsNaN(whole) && (math.IsNaN(part) || part > whole)
 }
 
 // figure returns the result of c for some ticks of a curve, which are in ascending order.

@@ -21,8 +21,8 @@ type Holding struct {
 	// Edges find the nearest values outside Span. Each table has Slots places for them.
 	Edges []Edge
 	Slots int
-	// Jumps, if set, finds the last jump of each counter before Span. It reads many rows, so it runs only if a call needs it.
-	Jumps *Edge
+	// Jumps find the jumps of each counter that its call does not see in time. They read many rows, so each runs only if a call needs it.
+	Jumps []JumpEdge
 	// Order lists the keys by which the input is sorted. They identify a table.
 	Order []int
 	// Windows is the number of windows that are needed of each table; zero means all.
@@ -36,9 +36,10 @@ type HeldCall struct {
 	Index int    // in Aggregation.Calls
 	Curve *Curve // the argument of a held function
 
-	// INCREASE has slots for the nearest readings and for the last jump, and it may have a gate; see expr.Follower.
-	Before, After, Jump int
-	Gate                *Curve
+	// INCREASE has slots for the nearest readings, and it may have a gate; see expr.Follower.
+	Before, After int
+	Jumps         []int // a slot for each of Holding.Jumps, if the call has expr.Aggregate.HasGlitches
+	Gate          *Curve
 }
 
 // Edge returns the partial states of LAST before a time range, or of FIRST after it. Its columns are the keys, one that is
@@ -49,13 +50,19 @@ type Edge struct {
 	IsAfter bool
 }
 
+// JumpEdge is an Edge whose values are the results of expr.CounterJumps for the rows in a time range.
+type JumpEdge struct {
+	Edge
+	Within block.Range
+}
+
 // inputs returns the operators that h runs beside the input of its aggregation.
 func (h *Holding) inputs() (nodes []*Node) {
 	for _, e := range h.Edges {
 		nodes = append(nodes, e.Node)
 	}
-	if h.Jumps != nil {
-		nodes = append(nodes, h.Jumps.Node)
+	for _, e := range h.Jumps {
+		nodes = append(nodes, e.Node)
 	}
 	return nodes
 }
@@ -81,8 +88,8 @@ type heldTables struct {
 
 	current  int           // the table of around
 	around   []expr.Around // for each of Holding.Calls
-	hasJumps bool          // Holding.Jumps has run
-	jumpsErr error         // its result, which must be checked before a group is emitted
+	hasJumps col.Bitmap    // the elements of Holding.Jumps that have run
+	jumpsErr error         // their first error, which must be checked before a group is emitted
 }
 
 // readHeldTables runs the edges of a, and finds its required tables.
@@ -95,7 +102,7 @@ func readHeldTables(ctx context.Context, a *Aggregation, keys []col.Column, m *a
 		h.order = append(h.order, SortKey{Column: key})
 	}
 	for i, c := range a.Holding.Calls {
-		h.around[i].LastJump = func(since int64) col.Value { return h.lastJump(ctx, c, since) }
+		h.around[i].Jumps = func(from, to int64) []col.Value { return h.jumps(ctx, c, from, to) }
 	}
 
 	for _, e := range a.Holding.Edges {
@@ -167,15 +174,19 @@ func (h *heldTables) addEdge(e Edge, b *Batch) {
 	}
 }
 
-// lastJump implements expr.Around.LastJump for the current table.
-func (h *heldTables) lastJump(ctx context.Context, c HeldCall, since int64) col.Value {
-	if since >= h.Holding.Span.From || h.Holding.Jumps == nil {
-		return col.Value{}
+// jumps implements expr.Around.Jumps for the current table.
+func (h *heldTables) jumps(ctx context.Context, c HeldCall, from, to int64) (found []col.Value) {
+	for i, e := range h.Holding.Jumps {
+		if to < e.Within.From || from >= e.Within.To {
+			continue
+		}
+		if !h.hasJumps.Get(i) && h.jumpsErr == nil {
+			h.hasJumps.Set(i)
+			h.jumpsErr = h.readEdge(ctx, e.Edge)
+		}
+		found = append(found, h.samplesOf(h.current)[c.Jumps[i]].Value)
 	}
-	if !h.hasJumps {
-		h.hasJumps, h.jumpsErr = true, h.readEdge(ctx, *h.Holding.Jumps)
-	}
-	return h.samplesOf(h.current)[c.Jump].Value
+	return found
 }
 
 // surround sets h.around for a table. carriers has an element for each call, which is nil for INCREASE.

@@ -24,12 +24,12 @@ type Aggregate struct {
 	NeedsOrder bool // the rows of each group must arrive in ascending time
 
 	// These fields serve the functions with Function.Holds; see holder.go. The planner may change them before New.
-	HeldArg   sql.Expr // the argument x
-	HoldLimit int64    // the longest time for which a value is held; zero for INCREASE without HELD
-	IsCounter bool     // the call is INCREASE
-	HasDips   bool     // the call needs Around.LastJump
-	IsCarried bool     // see Carry
-	IsDivided bool     // the accumulator is a Follower, and no Holder
+	HeldArg     sql.Expr // the argument x
+	HoldLimit   int64    // the longest time for which a value is held; zero for INCREASE without HELD
+	IsCounter   bool     // the call is INCREASE
+	HasGlitches bool     // the call needs Around.Jumps
+	IsCarried   bool     // see Carry
+	IsDivided   bool     // the accumulator is a Follower, and no Holder
 	// HoldsResult is the rule of HELD_AVG and PREV_HELD in a stream, which continues a mean from the stored LAST(x).
 	// x is then held like a column, and the rows after now count.
 	HoldsResult bool

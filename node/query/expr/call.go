@@ -71,8 +71,11 @@ func init() {
 
 // Lookup returns the function with a lower-case name or alias, or nil if there is none.
 func Lookup(name string) *Function {
-	if name == CounterState {
+	switch name {
+	case CounterState:
 		return counterState
+	case CounterJumps:
+		return counterJumps
 	}
 	return functionsByName[name]
 }
@@ -193,7 +196,7 @@ type call struct {
 // bind resolves a call of a function of the given kind.
 func (c *compiler) bind(e *sql.Call, kind Kind) (*call, error) {
 	f := Lookup(e.Name)
-	if f == nil || f == counterState && !c.InFragment {
+	if f == nil || (f == counterState || f == counterJumps) && !c.InFragment {
 		return nil, noFunctionError(e)
 	}
 	if f.Kind != kind {

@@ -2,6 +2,7 @@ package expr
 
 import (
 	"encoding/binary"
+	"iter"
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -10,14 +11,7 @@ import (
 // This file has the rule by which INCREASE turns two readings of a counter into a step. A jump is a step of more than
 // a tenth of the larger reading. Any other step is the difference, even if it is negative, so flicker adds up to nothing.
 //
-// A jump down is a rollover, a restart, or unknown. If the next jump returns to the earlier reading within a day,
-// both were a dip, such as a false 0:
-//
-//	high ●───●              ●───●      The step of the second jump makes the whole dip add up to its net gain.
-//	         │              │
-//	     low ●────●─────────●
-//
-// So the step of a jump depends on the previous jump, and on nothing earlier.
+// A drop is a jump down. It is a rollover, a restart, or unknown, unless it is part of a glitch (glitch.go).
 
 // reading is a value of a counter. bits has the bits of a float, or an integer plus counterRule.zero, so
 // that the difference of two 64-bit integers is exact.
@@ -26,7 +20,7 @@ type reading struct {
 	bits uint64
 }
 
-// jump is a pair of consecutive readings that are far apart. The zero jump stands for none.
+// jump is a pair of consecutive readings that are far apart.
 type jump struct{ from, to reading }
 
 const jumpBytes = 32
@@ -38,19 +32,23 @@ func (j jump) append(b []byte) []byte {
 	return b
 }
 
-// jumpAt returns the jump that append has written. Missing bytes count as zeros.
-func jumpAt(encoded []byte) jump {
-	var b [jumpBytes]byte
-	copy(b[:], encoded)
-	word := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
-	return jump{reading{int64(word(0)), word(1)}, reading{int64(word(2)), word(3)}}
+// eachJump yields the jumps that append has written. It ignores an incomplete one at the end.
+func eachJump(encoded []byte) iter.Seq[jump] {
+	return func(yield func(jump) bool) {
+		for b := encoded; len(b) >= jumpBytes; b = b[jumpBytes:] {
+			word := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
+			if !yield(jump{reading{int64(word(0)), word(1)}, reading{int64(word(2)), word(3)}}) {
+				return
+			}
+		}
+	}
 }
 
 // counterRule computes the steps of one call of INCREASE. It is read-only.
 type counterRule struct {
-	isFloat    bool
-	zero       uint64 // the bits of the integer 0
-	longestDip int64
+	isFloat       bool
+	zero          uint64 // the bits of the integer 0
+	longestGlitch int64
 
 	// rollover is negative if the call has none. rolloverRest is what a float64 lacks of a large integer.
 	rollover, rolloverRest float64
@@ -99,27 +97,20 @@ func isJump(from, step float64) bool {
 	return tenfold > math.Abs(from) && tenfold > math.Abs(from+step)
 }
 
-// mayEndDip reports whether the step of j depends on the previous jump. With the rollover 0 there are no dips,
-// because 500, 0, 510 is then a restart.
-func (r *counterRule) mayEndDip(j jump) bool {
-	return r.rollover != 0 && r.difference(j.from, j.to) > 0
+// areApart reports whether the step between two readings is a jump.
+func (r *counterRule) areApart(from, to reading) bool {
+	return isJump(r.number(from), r.difference(from, to))
 }
 
-// stepOfJump returns the step of j, and whether it is known.
-func (r *counterRule) stepOfJump(j, previous jump) (step float64, known bool) {
-	high, low := previous.from, previous.to
-	endsDip := r.mayEndDip(j) && r.difference(high, low) < 0 && uint64(j.to.time-high.time) <= uint64(r.longestDip) &&
-		10*r.difference(j.to, high) <= math.Abs(r.number(high))
+// hasGlitches reports whether the step of a jump depends on other jumps. With the rollover 0 there are no glitches,
+// because 500, 0, 510 and 100, 500, 105 are then restarts.
+func (r *counterRule) hasGlitches() bool { return r.rollover != 0 }
 
-	step, known = r.difference(j.from, j.to), true
-	switch {
-	case step < 0:
-		step, known = r.stepOfDrop(j)
-	case endsDip:
-		step = r.difference(high, j.to) + r.difference(j.from, low)
-		if added, isKnown := r.stepOfDrop(previous); isKnown {
-			step -= added
-		}
+// step returns the step between two true readings, and whether it is known.
+func (r *counterRule) step(from, to reading) (step float64, known bool) {
+	step, known = r.difference(from, to), true
+	if step < 0 && isJump(r.number(from), step) {
+		step, known = r.stepOfDrop(jump{from, to})
 	}
 	return step, known && isFinite(step)
 }

@@ -13,9 +13,12 @@ func FuzzJump(tf *testing.F) {
 	f.Add([]byte{})
 	f.Add(jump{reading{-1, 5658}, reading{2, 0}}.append(nil))
 	f.Fuzz(func(t *testing.T, encoded []byte) {
-		want := make([]byte, jumpBytes)
-		copy(want, encoded)
-		if got := jumpAt(encoded).append(nil); !bytes.Equal(got, want) {
+		var got []byte
+		for j := range eachJump(encoded) {
+			got = j.append(got)
+		}
+		want := encoded[:len(encoded)-len(encoded)%jumpBytes]
+		if !bytes.Equal(got, want) {
 			t.Errorf("got %x, want %x", got, want)
 		}
 	})

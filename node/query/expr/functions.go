@@ -361,10 +361,11 @@ var sections = []struct {
 				"| a jump down, with a positive `rollover` | rollover - a + b, if that is from 0 to a tenth of `rollover` |\n" +
 				"| a jump down to 0 or more, with `rollover` 0 | b, because the counter has restarted from zero |\n" +
 				"| any other jump down, such as a meter swap | unknown, so it adds nothing |\n" +
-				"| a jump up that ends a dip | what makes the whole dip add up to its net gain |\n" +
-				"| any other jump up | b - a |\n\n" +
-				"A *dip* is a jump down whose next jump returns, within a day, to at least nine tenths of the earlier reading. " +
-				"So 5658, 0, 5670 gains 12. With `rollover` 0 there are no dips; `NULLIF(x, 0)` then skips a false 0. " +
+				"| a jump up | b - a |\n\n" +
+				"A *glitch* jumps away from a reading other than 0, and jumps back to at least nine tenths of it within a day, " +
+				"mostly in steps of over an eighth of its drop. Only its last jump counts, and completes its net gain. " +
+				"So 5658, 0, 1, 5670 gains 12, and 5658, 99999, 5660 gains 2. Of two overlapping glitches, the shorter counts. " +
+				"With `rollover` 0 there are none; `NULLIF(x, 0)` then skips a false 0. " +
 				"For a meter that shows 99999 and then 0, `rollover` is 100000. " +
 				"A new meter with a higher reading looks like consumption, so give it a new table.\n\n" +
 				"- `INCREASE(HELD(column, limit))` suits a meter that sends only changes. It gains nothing while a reading is held. " +

@@ -22,9 +22,9 @@ type Around struct {
 
 	// Before and After are the nearest readings of INCREASE.
 	Before, After Sample
-	// LastJump returns the result of CounterState for the rows before the range. It may omit those before since.
-	// It is expensive.
-	LastJump func(since int64) col.Value
+	// Jumps returns the results of CounterJumps that cover the time [from, to], as far as that is within JumpMargin of the
+	// range. For a Holder, they omit the range itself. It is expensive.
+	Jumps func(from, to int64) []col.Value
 }
 
 // Holder is implemented by the accumulators of the functions with Function.Holds, unless Aggregate.IsDivided is set.

@@ -2,7 +2,6 @@ package expr
 
 import (
 	"math"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
@@ -11,16 +10,17 @@ import (
 // This file implements INCREASE, with the steps of counter.go. The accumulator adds the steps between the readings of
 // a window. Hold then adds the window's share of each step that crosses one of its bounds.
 
-// LongestDip is the longest time in which a counter may return from a drop.
-const LongestDip = 24 * time.Hour
+// These are the names of functions that only fragments may call. They have the arguments of INCREASE, and its partial state
+// with the jumps. Their result is those jumps. Only CounterJumps includes the rows after now.
+const (
+	CounterState = "_counter"
+	CounterJumps = "_jumps"
+)
 
-// CounterState is the name of a function that only fragments may call. It has the arguments and the partial state of
-// INCREASE. Its result is the last jump of the counter.
-const CounterState = "_counter"
-
-var counterState = &Function{
-	Name: CounterState, Kind: KindAggregate, params: params{numberX, rolloverParam}, aggregate: bindCounterState,
-}
+var (
+	counterState = &Function{Name: CounterState, Kind: KindAggregate, params: params{numberX, rolloverParam}, aggregate: bindCounterState}
+	counterJumps = &Function{Name: CounterJumps, Kind: KindAggregate, params: params{numberX, rolloverParam}, aggregate: bindCounterState}
+)
 
 // gain is a sum of steps.
 type gain struct {
@@ -37,15 +37,12 @@ func (g *gain) add(step float64, known bool) {
 
 // readings summarizes the readings of one group. It is also the partial state.
 type readings struct {
-	// gain lacks the step of the first jump, because that depends on the readings before the group.
+	// gain lacks the steps of the jumps, because those depend on the readings around the group.
 	gain
 	first, last reading
 	valid       bool  // there is a reading
 	jumps       int32 // one more than an index in counters.jumps; zero if there is no jump
 }
-
-// outerJumps are the first and the last jump among some readings.
-type outerJumps struct{ first, last jump }
 
 // gap is a step that is spread evenly over the time [from, to).
 type gap struct {
@@ -60,14 +57,13 @@ var unknownGap = gap{from: math.MinInt64, to: math.MinInt64}
 type counters struct {
 	states[readings]
 	counterRule
-	jumps []outerJumps
-	limit int64 // how long a reading is held; zero without HELD
-	now   int64 // rows from this time on are ignored
+	jumps [][]jump // of each group that has some, in time order
+	limit int64    // how long a reading is held; zero without HELD
+	now   int64    // rows from this time on are ignored
 
 	// The position in the current table:
 	around       *Around
-	previous     jump    // the last jump so far
-	knowsJump    bool    // otherwise previous may lie before the time range
+	table        jumpList
 	plateau, gap gap     // the time in which the last reading so far is held, and the step after that
 	later        []int32 // the groups after the one in which gap ends
 }
@@ -75,7 +71,7 @@ type counters struct {
 // readingsState lists the columns of a partial state. In a fragment, INCREASE itself lacks the last one, because it
 // is then called by a coordinator below feature level 8.
 var readingsState = []col.Column{
-	timestampType, bigintType, timestampType, bigintType, doubleType, {Type: col.TypeVarBinary, Length: 2 * jumpBytes},
+	timestampType, bigintType, timestampType, bigintType, doubleType, {Type: col.TypeVarBinary, Length: jumpBytes},
 }
 
 const jumpsColumn = 5
@@ -99,14 +95,17 @@ func bindIncrease(c *call, a *Aggregate) error {
 func bindCounterState(c *call, a *Aggregate) error {
 	initial, err := bindCounter(c, a)
 	a.Column = readingsState[jumpsColumn]
-	a.create = func() Accumulator { return &lastJumps{initial} }
+	if c.function.Name == CounterJumps {
+		initial.now = math.MaxInt64
+	}
+	a.create = func() Accumulator { return &jumpFinder{initial} }
 	return err
 }
 
 // bindCounter does what bindIncrease and bindCounterState share. It returns an accumulator without groups.
 func bindCounter(c *call, a *Aggregate) (counters, error) {
 	t := c.args[0].Column.Type
-	rule := counterRule{isFloat: isFloat(t), longestDip: int64(LongestDip / c.Precision.Unit()), rollover: -1}
+	rule := counterRule{isFloat: isFloat(t), longestGlitch: int64(longestGlitch / c.Precision.Unit()), rollover: -1}
 	if !rule.isFloat && !isUnsigned(t) {
 		rule.zero = 1 << 63
 	}
@@ -122,7 +121,7 @@ func bindCounter(c *call, a *Aggregate) (counters, error) {
 		}
 	}
 
-	a.HeldArg, a.IsCounter, a.HasDips = a.Args[0], true, rule.rollover != 0
+	a.HeldArg, a.IsCounter, a.HasGlitches = a.Args[0], true, rule.hasGlitches()
 	a.NeedsTime, a.NeedsOrder = true, true
 	if !c.HasOldHosts {
 		a.State = readingsState
@@ -145,14 +144,22 @@ func (a *counters) add(s *readings, r reading) {
 
 // addJump records the next jump of s.
 func (a *counters) addJump(s *readings, j jump) {
-	if s.jumps == 0 {
-		a.jumps = alloc.Append(a.memory, a.jumps, outerJumps{j, j})
-		s.jumps = int32(len(a.jumps))
+	if !a.hasGlitches() {
+		s.add(a.step(j.from, j.to))
 		return
 	}
-	outer := &a.jumps[s.jumps-1]
-	s.add(a.stepOfJump(j, outer.last))
-	outer.last = j
+	if s.jumps == 0 {
+		a.jumps = alloc.Append(a.memory, a.jumps, nil)
+		s.jumps = int32(len(a.jumps))
+	}
+	a.jumps[s.jumps-1] = alloc.Append(a.memory, a.jumps[s.jumps-1], j)
+}
+
+func (a *counters) jumpsOf(s *readings) []jump {
+	if s.jumps == 0 {
+		return nil
+	}
+	return a.jumps[s.jumps-1]
 }
 
 func (a *counters) Add(times []int64, args []col.Values, runs []Run) error {
@@ -174,7 +181,10 @@ func (a *counters) AppendState(dst []col.Values) {
 		if len(dst) > jumpsColumn {
 			dst[jumpsColumn].AppendValue(a.encodeJumps(&s))
 		} else if s.jumps > 0 {
-			s.add(a.stepOfJump(a.jumps[s.jumps-1].first, jump{}))
+			a.table.reset(&a.counterRule, a.memory)
+			a.table.add(a.jumpsOf(&s)...)
+			a.table.resolve()
+			a.addJumpSteps(&s)
 		}
 		appendIf(&dst[0], s.valid, timestamp(s.first.time))
 		dst[1].AppendInt(int64(s.first.bits))
@@ -184,13 +194,16 @@ func (a *counters) AppendState(dst []col.Values) {
 	}
 }
 
-// encodeJumps returns the last and then the first jump of s, or NULL.
+// encodeJumps returns the jumps of s, or NULL.
 func (a *counters) encodeJumps(s *readings) col.Value {
 	if s.jumps == 0 {
 		return col.Value{}
 	}
-	outer := &a.jumps[s.jumps-1]
-	return col.Value{Type: col.TypeVarBinary, Text: string(outer.first.append(outer.last.append(make([]byte, 0, 2*jumpBytes))))}
+	encoded := make([]byte, 0, len(a.jumpsOf(s))*jumpBytes)
+	for _, j := range a.jumpsOf(s) {
+		encoded = j.append(encoded)
+	}
+	return col.Value{Type: col.TypeVarBinary, Text: string(encoded)}
 }
 
 func (a *counters) Merge(state []col.Values, runs []Run) {
@@ -200,40 +213,56 @@ func (a *counters) Merge(state []col.Values, runs []Run) {
 		s.last = reading{state[2].Ints[i], uint64(state[3].Ints[i])}
 		s.add(state[4].Floats[i], !state[4].Nulls.Get(i))
 		if jumps := &state[jumpsColumn]; !jumps.Nulls.Get(i) {
-			encoded := jumps.Bytes(i)
-			a.addJump(s, jumpAt(encoded[min(jumpBytes, len(encoded)):]))
-			a.jumps[s.jumps-1].last = jumpAt(encoded)
+			for j := range eachJump(jumps.Bytes(i)) {
+				a.addJump(s, j)
+			}
 		}
 	}
 }
 
-// Start begins a table.
-func (a *counters) Start(around *Around) {
-	a.around, a.previous, a.knowsJump = around, jump{}, around.Before.Value.IsNull()
+// listJumps adds the jumps of the current table to a.table: those within its groups, and those between them.
+func (a *counters) listJumps(groups []int32) {
+	last, hasLast := a.readingOf(a.around.Before), !a.around.Before.Value.IsNull()
+	moveTo := func(next reading) {
+		if hasLast && a.areApart(last, next) {
+			a.table.add(jump{last, next})
+		}
+	}
+	for _, group := range groups {
+		s := &a.groups[group]
+		if s.valid {
+			moveTo(s.first)
+			a.table.add(a.jumpsOf(s)...)
+			last, hasLast = s.last, true
+		}
+	}
+	if !a.around.After.Value.IsNull() {
+		moveTo(a.readingOf(a.around.After))
+	}
+}
+
+// resolveJumps adds the jumps of Around.Jumps to a.table, and computes the steps of all.
+func (a *counters) resolveJumps(from, to int64) {
+	for _, encoded := range a.around.Jumps(from, to) {
+		for j := range eachJump([]byte(encoded.Text)) {
+			a.table.add(j)
+		}
+	}
+	a.table.resolve()
 }
 
 // nextStep returns the next step of the table, and whether it is known.
 func (a *counters) nextStep(from, to reading) (step float64, known bool) {
-	step = a.difference(from, to)
-	if !isJump(a.number(from), step) {
-		return step, isFinite(step)
+	if a.areApart(from, to) {
+		return a.table.step(jump{from, to})
 	}
-
-	j := jump{from, to}
-	if !a.knowsJump && a.mayEndDip(j) {
-		a.previous = jumpAt([]byte(a.around.LastJump(max(to.time, math.MinInt64+a.longestDip) - a.longestDip).Text))
-	}
-	step, known = a.stepOfJump(j, a.previous)
-	a.previous, a.knowsJump = j, true
-	return step, known
+	return a.step(from, to)
 }
 
-// addFirstJump completes the gain of the table's next readings. It follows the step to their first reading.
-func (a *counters) addFirstJump(s *readings) {
-	if s.jumps > 0 {
-		outer := a.jumps[s.jumps-1]
-		s.add(a.nextStep(outer.first.from, outer.first.to))
-		a.previous = outer.last
+// addJumpSteps completes the gain of the table's next readings. It follows the step to their first reading.
+func (a *counters) addJumpSteps(s *readings) {
+	for _, j := range a.jumpsOf(s) {
+		s.add(a.table.step(j))
 	}
 }
 
@@ -244,8 +273,17 @@ func (a *counters) spreadFrom(from, to reading) int64 {
 }
 
 func (a *counters) Begin(groups []int32, around *Around) {
-	a.Start(around)
-	a.later = groups
+	a.around, a.later = around, groups
+	a.table.reset(&a.counterRule, a.memory)
+	if a.hasGlitches() {
+		a.listJumps(groups)
+	}
+
+	// Only a glitch that contains one of these jumps can link them to a jump outside the range.
+	if len(a.table.jumps) > 0 {
+		first, last := a.table.jumps[0], a.table.jumps[len(a.table.jumps)-1]
+		a.resolveJumps(max(first.to.time, math.MinInt64+a.longestGlitch)-a.longestGlitch, Lapse(last.from.time, a.longestGlitch))
+	}
 	a.openGap(a.readingOf(around.Before), !around.Before.Value.IsNull())
 }
 
@@ -283,7 +321,7 @@ func (a *counters) Hold(group int32, from, to int64) {
 	s.addShare(a.plateau, from, to)
 	s.addShare(a.gap, from, to)
 	if s.valid {
-		a.addFirstJump(s)
+		a.addJumpSteps(s)
 		a.openGap(s.last, true)
 		s.addShare(a.plateau, from, to)
 		s.addShare(a.gap, from, to)
@@ -313,10 +351,10 @@ func (a *counters) AppendResult(dst *col.Values, group int32) error {
 	return nil
 }
 
-// lastJumps computes CounterState.
-type lastJumps struct{ counters }
+// jumpFinder computes CounterState and CounterJumps.
+type jumpFinder struct{ counters }
 
-func (a *lastJumps) AppendResult(dst *col.Values, group int32) error {
+func (a *jumpFinder) AppendResult(dst *col.Values, group int32) error {
 	dst.AppendValue(a.encodeJumps(&a.groups[group]))
 	return nil
 }

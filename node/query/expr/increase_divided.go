@@ -1,6 +1,8 @@
 package expr
 
 import (
+	"math"
+
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 )
@@ -27,6 +29,8 @@ type dividedCounters struct {
 	piece   piece
 	rows    readings // of the current piece
 	latest  piece    // the last piece that follows last
+
+	hasJumps bool // a.table has the jumps of the current table
 }
 
 // piece is a stretch of time in one group.
@@ -45,7 +49,8 @@ func (a *dividedCounters) Grow(groups int) {
 }
 
 func (a *dividedCounters) Start(around *Around) {
-	a.counters.Start(around)
+	a.around, a.hasJumps = around, false
+	a.table.reset(&a.counterRule, a.memory)
 	a.last, a.hasLast, a.latest = a.readingOf(around.Before), !around.Before.Value.IsNull(), piece{}
 }
 
@@ -69,13 +74,25 @@ func (a *dividedCounters) Leave(ts int64) {
 	if a.rows.valid {
 		a.claimUntil(a.rows.first.time)
 		a.settle(a.rows.first)
-		a.addFirstJump(&a.rows)
+		if a.rows.jumps > 0 {
+			a.needJumps()
+			a.addJumpSteps(&a.rows)
+			alloc.Drop(a.memory, a.jumpsOf(&a.rows))
+		}
 		a.addTo(&a.piece, a.rows.sum, a.rows.known)
 
 		a.last, a.hasLast, a.piece.from = a.rows.last, true, a.rows.last.time
 		a.rows, a.jumps = readings{}, a.jumps[:0]
 	}
 	a.claimUntil(ts)
+}
+
+// needJumps reads all jumps of the table, because the step of one may depend on rows that have not been added yet.
+func (a *dividedCounters) needJumps() {
+	if a.hasGlitches() && !a.hasJumps {
+		a.hasJumps = true
+		a.resolveJumps(math.MinInt64, math.MaxInt64)
+	}
 }
 
 // addTo adds a step to the group of p, as far as the gate of p allows.
@@ -114,6 +131,9 @@ func (a *dividedCounters) claimUntil(ts int64) {
 func (a *dividedCounters) settle(next reading) {
 	if !a.hasLast {
 		return
+	}
+	if a.areApart(a.last, next) {
+		a.needJumps()
 	}
 	step, known := a.nextStep(a.last, next)
 	isHeldToEnd := Lapse(a.last.time, a.limit) >= next.time

@@ -46,10 +46,7 @@ func (h *holdPlanner) before(d int64) int64 { return max(h.Span.From, math.MinIn
 func (h *holdPlanner) beginEdges() {
 	h.values = h.newEdge(h.Span.From, h.Span.From, false)
 	h.readingsBefore, h.readingsAfter = h.newReadingEdges()
-	h.jumps = &edge{
-		within: block.Range{From: h.before(int64(expr.LongestDip / h.env.Precision.Unit())), To: h.Span.From},
-		calls:  listOf(h.env.Memory),
-	}
+	h.glitchArgs = map[int][]sql.Expr{}
 }
 
 func (h *holdPlanner) newReadingEdges(where ...sql.Expr) (before, after *edge) {
@@ -69,8 +66,8 @@ func (h *holdPlanner) setCounterSlots(call *exec.HeldCall, a *expr.Aggregate, ar
 		before, after = h.newReadingEdges(condition)
 	}
 	call.Before, call.After = h.slotOf(before, "last", a.HeldArg), h.slotOf(after, "first", a.HeldArg)
-	if a.HasDips {
-		call.Jump = h.slotOf(h.jumps, expr.CounterState, args...)
+	if a.HasGlitches {
+		h.glitchArgs[call.Index] = args
 	}
 }
 
@@ -117,21 +114,46 @@ func (h *holdPlanner) planEdges() error {
 		}
 		h.Edges = append(h.Edges, exec.Edge{Node: n, Slots: e.slots, IsAfter: e.isAfter})
 	}
-	if h.jumps.isEmpty() {
-		return nil
+
+	for _, within := range h.jumpRanges() {
+		if err := h.planJumps(within); err != nil {
+			return err
+		}
 	}
-	return h.planJumps()
+	return nil
 }
 
-// planJumps sets h.Jumps to an ordinary aggregation of the day before the range.
-func (h *holdPlanner) planJumps() error {
-	env, keys, calls := *h.env, h.tableKeys.exprs, h.jumps.calls.exprs
-	env.InFragment = true // it may call expr.CounterState
+// jumpRanges returns the time ranges of h.Jumps. A Holder knows the jumps within the query's range, but a Follower does not.
+func (h *holdPlanner) jumpRanges() []block.Range {
+	if len(h.glitchArgs) == 0 {
+		return nil
+	}
+	margin := int64(expr.JumpMargin / h.env.Precision.Unit())
+	from, to := h.before(margin), expr.Lapse(h.Span.To, margin)
+	ranges := []block.Range{{From: from, To: h.Span.From}, {From: h.Span.To, To: to}}
+	if h.Division != nil {
+		ranges = []block.Range{{From: from, To: to}}
+	}
+	return slices.DeleteFunc(ranges, func(r block.Range) bool { return r.From >= r.To })
+}
+
+// planJumps adds an ordinary aggregation of a time range to h.Jumps.
+func (h *holdPlanner) planJumps(within block.Range) error {
+	e := &edge{within: within, calls: listOf(h.env.Memory)}
+	for i := range h.Calls {
+		call := &h.Calls[i]
+		if args, exists := h.glitchArgs[call.Index]; exists {
+			call.Jumps = append(call.Jumps, h.slotOf(e, expr.CounterJumps, args...))
+		}
+	}
+
+	env, keys, calls := *h.env, h.tableKeys.exprs, e.calls.exprs
+	env.InFragment = true // it may call expr.CounterJumps
 	bound, err := bindAggregates(&env, h.q.src, calls)
 	if err != nil {
 		return err
 	}
-	q := &query{Select: &sql.Select{}, src: h.q.src, where: h.conditionsOf(h.jumps)}
+	q := &query{Select: &sql.Select{}, src: h.q.src, where: h.conditionsOf(e)}
 	in, a, err := h.aggregateInput(q, keys, calls, bound, noEmptyGroups, nil)
 	if err != nil {
 		return err
@@ -142,6 +164,7 @@ func (h *holdPlanner) planJumps() error {
 	for i := range calls {
 		columns = append(columns, len(keys), len(keys)+len(windowColumns)+i)
 	}
-	h.Jumps = &exec.Edge{Node: exec.Pick(describe(exec.Aggregate(in, a), calls...), columns), Slots: h.jumps.slots}
+	n := exec.Pick(describe(exec.Aggregate(in, a), calls...), columns)
+	h.Jumps = append(h.Jumps, exec.JumpEdge{Edge: exec.Edge{Node: n, Slots: e.slots}, Within: within})
 	return nil
 }

@@ -43,8 +43,9 @@ type holdPlanner struct {
 	carried   []*curve  // the curves that the coordinator computes from the rows
 	columns   *exprList // all that are held or counted
 
-	edges                                        []*edge
-	values, readingsBefore, readingsAfter, jumps *edge
+	edges                                 []*edge
+	values, readingsBefore, readingsAfter *edge
+	glitchArgs                            map[int][]sql.Expr // of each call with expr.Aggregate.HasGlitches, by exec.HeldCall.Index
 }
 
 // overTime is like overRows, for an aggregation that follows time. empty is that of the query's own aggregates.

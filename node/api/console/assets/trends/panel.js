@@ -180,7 +180,7 @@ function fallNotice(series, { restarts }) {
     return `${label || 'The counter'} fell${toZero} ${times(count)}, ${count === 1 ? '' : 'last '}at ${format.time(last)}. `;
   });
 
-  let rule = 'A small drop is subtracted, and a dip is skipped. The step across any other drop is unknown, and is left out.';
+  let rule = 'A small drop is subtracted, and a dip or a spike is skipped. The step across any other drop is unknown, and is left out.';
   if (restarts) {
     rule = 'Each large drop counts as a restart. If a 0 was false, the increase after it is far too high.';
   } else if (series.some(({ falls }) => total(falls, 'zeros') > 0)) {
