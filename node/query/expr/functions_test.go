@@ -169,7 +169,8 @@ which a working device is silent. The value from before the time range counts to
   Only INTERVAL, without SLIDING, and a held state make windows.
 - WHERE may have one time range, conditions on tags, and IS NOT NULL. It may test no value, because the function would
   bridge the rows that it removes. Put such a condition into x. If several columns are held together, IS NOT NULL is refused too.
-- They read a table, and not a subquery or a view. A super table needs PARTITION BY tbname, or an aggregate across tables.
+- They read a table, and not a subquery or a view. INCREASE also reads a whole UNION of constants.
+  A super table needs PARTITION BY tbname, or an aggregate across tables.
 - A stream accepts only HELD_AVG and HELD_TOTAL, of one column and without NULL in x. There, HELD_AVG also counts the rows after now.
 
 **Held states and keys.** A clause with HELD divides the time, and one without it divides the rows. Each column of such a clause

@@ -124,6 +124,21 @@ func (s *source) checkReading(x sql.Expr) error {
 	return nil
 }
 
+// countsListedReadings reports whether q only applies INCREASE to all rows of a UNION of constants. Other subqueries are
+// refused, because they may mix tables or omit rows. Trends uses this form for the step from a summary to a raw row.
+func (q *query) countsListedReadings(keys, values []sql.Expr) bool {
+	if q.From == nil || q.From.Query == nil || len(q.From.Query.Unions) == 0 {
+		return false
+	}
+	readsTable := slices.ContainsFunc(q.From.Query.Unions, func(u sql.Union) bool { return u.Query.From != nil || len(u.Query.Unions) > 0 })
+	hasOtherCall := slices.ContainsFunc(values, func(e sql.Expr) bool {
+		c, isCall := e.(*sql.Call)
+		return !isCall || c.Name != "increase" || len(c.Args) == 0 || q.src.fieldOf(c.Args[0]) == nil
+	})
+	hasPlainWindows := q.Window == nil || q.Window.Kind == sql.WindowInterval
+	return !readsTable && !hasOtherCall && hasPlainWindows && q.src.time != nil && len(keys) == 0 && len(q.where) == 0
+}
+
 // readingOf returns the reading and the gate, if any, in the argument x of INCREASE. A stored view may have an
 // argument that is refused today. It is then computed for each row.
 func (q *query) readingOf(x sql.Expr) (reading, gate sql.Expr, err error) {

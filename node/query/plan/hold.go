@@ -55,8 +55,11 @@ func (p *planner) overTime(q *query, keys, values *exprList, empty emptyGroups) 
 	if i := slices.IndexFunc(values.exprs, isHeld); i >= 0 {
 		h.name = strings.ToUpper(values.exprs[i].(*sql.Call).Name)
 	}
-	if err := h.splitKeys(keys.exprs); err != nil {
-		return stage{}, nil, err
+	isList := q.countsListedReadings(keys.exprs, values.exprs)
+	if !isList {
+		if err := h.splitKeys(keys.exprs); err != nil {
+			return stage{}, nil, err
+		}
 	}
 	if err := h.splitWhere(); err != nil {
 		return stage{}, nil, err
@@ -67,7 +70,7 @@ func (p *planner) overTime(q *query, keys, values *exprList, empty emptyGroups) 
 	if err == nil {
 		err = h.addDivision(bound)
 	}
-	if err == nil && !h.hasNoTime {
+	if err == nil && !h.hasNoTime && !isList {
 		err = h.planEdges()
 	}
 	if err != nil {
