@@ -4,7 +4,7 @@ import test from 'node:test';
 import { asResult } from '../../../node/api/console/assets/trends/export.js';
 import { parseLocalTime } from '../../../node/api/console/assets/trends/localtime.js';
 import { clearingProblem, clearingProblems, freeName } from '../../../node/api/console/assets/trends/rule.js';
-import { bridge, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
+import { barPoints, mergeBars, ratePoints } from '../../../node/api/console/assets/trends/steps.js';
 import { exceedsLimits, parseView } from '../../../node/api/console/assets/trends/view.js';
 
 process.env.TZ = 'Europe/Berlin';
@@ -15,9 +15,8 @@ test('a rate counts only the time between the readings', () => {
   assert.deepEqual(points.map(({ time, end, mean }) => [time, end, mean]), [[5000, 10000, 1], [10000, 20000, 1.1], [20000, 23000, 2]]);
 });
 
-test('the step between two layers is spread over its bars within the range', () => {
-  const period = { around: (time) => ({ time: time - (time % 10), end: time - (time % 10) + 10 }) };
-  const bars = bridge({ time: 5, value: 100 }, { time: 35, value: 160 }, { from: 10, to: 50 }, period);
+test('the bars of two layers add up', () => {
+  const bars = barPoints([20, 20, 10].map((increase, i) => ({ time: 10 * (i + 1), end: 10 * (i + 2), increase, count: 0 })));
   const merged = mergeBars([...bars, { time: 30, end: 40, mean: 7, count: 1 }]);
   assert.deepEqual(merged.map(({ time, mean }) => [time, mean]), [[10, 20], [20, 20], [30, 17]]);
 });

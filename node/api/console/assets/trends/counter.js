@@ -5,10 +5,10 @@
 
 import { quoteName, quoteString } from '../api.js';
 import { anyOf, rows, timeLiteral, where } from './source.js';
-import { barPoints, bridge, ratePoints } from './steps.js';
+import { barPoints, ratePoints } from './steps.js';
 
 /** @import {Layer} from './layer.js' */
-/** @import {Period, Point, Reading, Span, Window} from './steps.js' */
+/** @import {Point, Reading, Span, Window} from './steps.js' */
 
 /**
  * @typedef {object} Series
@@ -20,7 +20,7 @@ import { barPoints, bridge, ratePoints } from './steps.js';
  * @property {number} [lastTime] that of the last raw reading, if none follows the range
  */
 /** @typedef {{ms: number, sql: string}} Width */
-/** @typedef {{range: Span, interval: Width, counter: {period?: Width & Period, restarts: boolean}}} Request */
+/** @typedef {{range: Span, interval: Width, counter: {period?: Width, restarts: boolean}}} Request */
 /** @typedef {{count: number, zeros: number, last: number}} Falls how often a counter fell, how often to 0, and when it last did */
 /** @typedef {{series: Series, readings: Span, start: number, windows: Window[]}} Part of a series in a layer; start is a reading */
 
@@ -56,7 +56,7 @@ export async function readCounters(layer, series, request, tags) {
 
     const later = next ? undefined : s.first ?? await reader.finalReading(s, end);
     if (later && later.value < end.value) s.falls.push({ count: 1, zeros: Number(later.value === 0), last: later.time });
-    else if (later && (end.value !== 0 || reader.restarts)) s.points.unshift(...bridge(end, later, range, period)); // a 0 may be false
+    if (later && (end.value !== 0 || reader.restarts)) s.points.unshift(...await reader.pointsBetween(end, later)); // a 0 may be false
 
     if (layer.isBase && !next) s.lastTime = end.time;
     if (start.time < range.to) ends.push((s.first ?? later ?? end).time);
@@ -107,6 +107,9 @@ class CounterReader {
   /** @type {(operator: string, time: number) => string} */
   #at = (operator, time) => `${this.#time} ${operator} ${timeLiteral(time - this.#shiftMs)}`;
 
+  /** @type {(column: string) => string} */
+  #increaseOf = (column) => `INCREASE(${column}${this.restarts ? ', 0' : ''})`;
+
   /** @type {(series: Series) => string} */
   #of = ({ table }) => `tbname = ${quoteString(this.#layer.ownName(table))}`;
 
@@ -152,6 +155,35 @@ class CounterReader {
   }
 
   /**
+   * Returns the points of a step whose readings are in different tables or columns: a bar for each period, or else one rate.
+   *
+   * @param {Reading} earlier
+   * @param {Reading} later
+   * @returns {Promise<Point[]>}
+   */
+  async pointsBetween(earlier, later) {
+    const { range, counter: { period } } = this.#request;
+    const shown = { from: Math.max(earlier.time, range.from), to: Math.min(later.time, range.to) };
+    if (shown.from >= shown.to) return [];
+
+    const readings = [earlier, later].map(({ time, value }) =>
+      `SELECT CAST(${timeLiteral(time)} AS TIMESTAMP) AS ts, CAST(${value} AS DOUBLE) AS reading`);
+    const increase = `${this.#increaseOf('reading')} AS increase FROM (${readings.join(' UNION ALL ')})`;
+    if (period) {
+      const isShown = `_wend > ${timeLiteral(shown.from)} AND _wstart < ${timeLiteral(shown.to)} AND increase IS NOT NULL`;
+      /** @type {[string, string, number][]} */
+      const bars = await rows(`SELECT _wstart, _wend, ${increase} INTERVAL(${period.sql}) HAVING ${isShown}`, this.#layer.signal);
+      return barPoints(bars.map(([start, end, gain]) => ({ time: Date.parse(start), end: Date.parse(end), increase: gain, count: 0 })));
+    }
+
+    /** @type {[number][]} */
+    const steps = await rows(`SELECT ${increase} HAVING increase IS NOT NULL`, this.#layer.signal);
+    const whole = { from: earlier.time, to: later.time };
+    const rates = ratePoints(steps.map(([gain]) => ({ time: whole.from, end: whole.to, increase: gain, count: 0 })), whole, whole);
+    return rates.map((rate) => ({ ...rate, time: shown.from, end: shown.to }));
+  }
+
+  /**
    * Sets the windows of the parts up to a time, and adds their falls to their series. It returns the statement of the windows.
    *
    * @param {Part[]} parts
@@ -190,7 +222,7 @@ class CounterReader {
     const layer = this.#layer;
     const { range, interval, counter } = this.#request;
     const column = this.#column;
-    const items = `INCREASE(${column}${this.restarts ? ', 0' : ''}) AS increase, COUNT(${column}) AS samples,\n  ` +
+    const items = `${this.#increaseOf(column)} AS increase, COUNT(${column}) AS samples,\n  ` +
       `MIN(${column}) < FIRST(${column}) OR MAX(${column}) > LAST(${column}) AS falls,\n` +
       `  FIRST(${column}) AS earliest, LAST(${column}) AS latest`;
 
