@@ -172,7 +172,14 @@ func (a *counters) Add(times []int64, args []col.Values, runs []Run) error {
 // addRun appends some rows of x, which are not NULL, to s.
 func (a *counters) addRun(s *readings, times []int64, x *col.Values, r Run) {
 	for i := int(r.From); i < int(r.To) && times[i] < a.now; i++ {
-		a.add(s, a.readingAt(x, i, times[i]))
+		// Nearly all steps are small, and need no call.
+		next := a.readingAt(x, i, times[i])
+		step := a.difference(s.last, next)
+		if s.valid && !isJump(a.number(s.last), step) && isFinite(step) {
+			s.sum, s.known, s.last = s.sum+step, true, next
+		} else {
+			a.add(s, next)
+		}
 	}
 }
 
