@@ -3,6 +3,8 @@ package console
 import (
 	"fmt"
 	"math"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -82,10 +84,20 @@ func TestTrendsOfSummaries(t *testing.T) {
 	if got := p.csv("kwh"); strings.Count(got, `",24,`) != 5 {
 		t.Errorf("want five days of 24 kWh, including the one on which the raw rows begin:\n%s", got)
 	}
-	p.followRange(cut.Add(-2*time.Hour), 4*time.Hour, "table", "pumps", "field", "kwh", "rate", "kwh")
-	rates := p.csvColumn("kwh", "mean")
-	expect.Equal(t, p.csvColumn("kwh", "time")[0], cut.Add(-2*time.Hour).Format("2006-01-02T15:04:05.000+00:00"))
-	expect.Equal(t, rates[0], "0.000277777777777778", "the rate from the last summary to the first raw row")
+	p.followRange(cut.Add(-3*time.Hour), 4*time.Hour, "table", "pumps", "field", "kwh", "rate", "kwh")
+	times, rates, gain, end := p.csvColumn("kwh", "time"), p.csvColumn("kwh", "mean"), 0.0, cut
+	for i, text := range slices.Backward(times) {
+		at, err := time.Parse(time.RFC3339, text)
+		must(t, err)
+		rate, err := strconv.ParseFloat(rates[i], 64)
+		must(t, err)
+		if at.Before(cut) {
+			gain, end = gain+rate*end.Sub(at).Seconds(), at
+		}
+	}
+	if math.Abs(gain-3) > 1e-9 {
+		t.Errorf("the rates from the last summarized reading to the first raw one add up to %v kWh, want 3", gain)
+	}
 	p.followRange(start.Add(100*day+10*time.Minute), time.Minute, "table", "pumps", "field", "flow", "tag.pump", "1")
 	p.expectLines("pump=1")
 	p.pointAt(0.5)
