@@ -212,7 +212,8 @@ func (c modelCall) gains(t *modelTable) modelCurve {
 
 	var readings []modelReading
 	for tick := range modelTicks {
-		if v := c.x.eval(t, t.rows[tick], tick); !math.IsNaN(v) {
+		v := c.x.eval(t, t.rows[tick], tick)
+		if !math.IsNaN(v) {
 			readings = append(readings, modelReading{tick: tick, value: v})
 		}
 	}

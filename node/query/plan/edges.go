@@ -142,7 +142,8 @@ func (h *holdPlanner) planJumps(within block.Range) error {
 	e := &edge{within: within, calls: listOf(h.env.Memory)}
 	for i := range h.Calls {
 		call := &h.Calls[i]
-		if args, exists := h.glitchArgs[call.Index]; exists {
+		args, exists := h.glitchArgs[call.Index]
+		if exists {
 			call.Jumps = append(call.Jumps, h.slotOf(e, expr.CounterJumps, args...))
 		}
 	}
