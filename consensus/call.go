@@ -119,6 +119,14 @@ func (h *Host) readReady(e core.ReadReady) {
 	}
 }
 
+type termKey struct{}
+
+// InTerm returns a context in which Propose fails with a NotLeaderError unless the group is still in term. A caller needs that
+// if its entry depends on what it has read as the leader. Zero allows any term.
+func InTerm(ctx context.Context, term id.Term) context.Context {
+	return context.WithValue(ctx, termKey{}, term)
+}
+
 // Propose appends data to the group's log and returns the state machine's result. It returns
 // ErrUnknownOutcome if ctx ends or leadership is lost while the entry is in flight.
 func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
@@ -132,7 +140,8 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 
 	start := time.Now()
 	ticket, out := h.replies.register(r)
-	if err := h.inbox.propose(g, ticket, data); err != nil {
+	term, _ := ctx.Value(termKey{}).(id.Term)
+	if err := h.inbox.propose(g, term, ticket, data); err != nil {
 		h.replies.take(ticket)
 		return nil, err
 	}

@@ -79,7 +79,7 @@ func (b *inbox) putFrame(e core.Event) {
 }
 
 // propose adds a proposal to the group's batch.
-func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
+func (b *inbox) propose(g id.Group, term id.Term, ticket uint64, data []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
@@ -91,10 +91,10 @@ func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
 
 	b.mu.waiting++
 	at, ok := b.mu.proposals[g]
-	if !ok {
+	if !ok || b.mu.events[at].(*core.Propose).Term != term {
 		at = len(b.mu.events)
 		b.mu.proposals[g] = at
-		b.mu.events = append(b.mu.events, &core.Propose{Group: g})
+		b.mu.events = append(b.mu.events, &core.Propose{Group: g, Term: term})
 	}
 
 	p := b.mu.events[at].(*core.Propose)

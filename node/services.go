@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
+	"github.com/tarbitrator/tarbitrator/node/changelog"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/delivery"
@@ -34,6 +35,7 @@ type Services struct {
 	Rollups  *rollup.Service
 	Alarms   *valuealarm.Service
 	Delivery *delivery.Service
+	Changes  *changelog.Service
 	Undo     *undo.Service
 
 	// Calls names every method that the host serves on its port for other machines. It is set only for Config.Built.
@@ -45,6 +47,7 @@ func (s *Services) Handlers() rpc.Handlers {
 	handlers := s.Engine.Handlers()
 	maps.Copy(handlers, s.Backups.Handlers())
 	maps.Copy(handlers, s.Undo.Handlers())
+	maps.Copy(handlers, s.Changes.Handlers())
 	maps.Copy(handlers, s.Rollups.Handlers())
 	maps.Copy(handlers, s.Alarms.Handlers())
 	return handlers
@@ -88,7 +91,14 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 		WriteCSV: rest.WriteCSV, Now: n.clock.Now, Zone: c.Zone, Log: n.log,
 	})
 	s.Alarms.Outbox = s.Delivery
-	s.Undo = undo.New(undo.Config{Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Backups: s.Backups})
+	s.Changes = changelog.New(changelog.Config{
+		Host: cluster, Engine: s.Engine, Router: s.Router, Writer: s.Writer, Log: n.log,
+		Now:       func() time.Time { return n.clockGuard.Now().Time() },
+		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
+	})
+	s.Undo = undo.New(undo.Config{
+		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Backups: s.Backups, EraseRecords: s.Changes.EraseTrashed,
+	})
 
 	for method, h := range s.Handlers() {
 		n.host.Handle(method, h)

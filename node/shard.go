@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file connects the host to its vnodes, the local replicas of database shards, which node/host
@@ -25,7 +26,8 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Peers:            func() []vnode.Peer { return n.repairer.Peers(s.Group) },
 		CheckWriteSpace:  func() error { return n.space.AdmitRows(s.Group) },
 		Account:          rpc.WriterOf,
-		IsSeries:         schemaless.IsSeries,
+		ChangeLog:        n.services.Changes.Of(s.Group),
+		IsSeries:         func(t *catalog.Table) bool { return schemaless.IsSeries(t) || n.services.Changes.IsOwn(s.Group) },
 		LogCompacted:     func(after id.Index) bool { return n.retention.LogCompacted(s.Group, after) },
 		PeerWithdrawn:    func() bool { return n.space.Withdrawn(s.Group) },
 		KeepEndsShortage: func() bool { return n.space.KeepEndsShortage(s.Group) },

@@ -12,6 +12,9 @@
 // statement (validate.go). The batcher packs the queued statements into one log entry
 // (batcher.go). Apply then stores the same block bytes on every replica.
 //
+// Before a write is queued, the stored values that it would replace are passed to a [ChangeLog]
+// (turns.go, changes.go).
+//
 // # Versions
 //
 // Every value has a version: the hybrid logical clock (HLC) timestamp and the origin cluster of

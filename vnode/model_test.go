@@ -253,7 +253,7 @@ func (g *generator) insertUsingOtherStable(in op.TableRows) {
 // restore restores rows, which fills the cells that the model lacks.
 func (g *generator) restore(in op.TableRows) {
 	sorted := block.SparseRows{Rows: in.Rows}
-	sorted.SortByTime()
+	sorted.SortByTime(nil)
 	in.Rows = sorted.Rows
 	var v block.Version
 	beforeSecondWrite(g.v, func() { v = block.Version{HLCTime: g.v.position().HLCTime, Origin: testCluster} })

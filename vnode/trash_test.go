@@ -263,7 +263,8 @@ func TestBarrierIsAloneInItsEntry(t *testing.T) {
 		b.mu.queue = append(b.mu.queue, &waiter{ctx: t.Context(), statement: op.AppendStatement(nil, kind, op.StatementID{Boot: 1, Seq: 1}, nil)})
 	}
 	for i, want := range []int{2, 1, 1, 2, 1} {
-		if got := len(b.nextEntry()); got != want {
+		entry, _ := b.nextEntry()
+		if got := len(entry); got != want {
 			t.Errorf("entry %d has %d statements, want %d", i, got, want)
 		}
 	}

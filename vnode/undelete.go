@@ -3,6 +3,7 @@ package vnode
 import (
 	"context"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file is the leader's part of UNDELETE and of PURGE DELETE. It keeps no state between calls, so a
@@ -64,7 +66,7 @@ func (v *Vnode) Deletions(table string) []apply.Deletion {
 func (v *Vnode) Undelete(
 	ctx context.Context, x apply.Deletion, at UndeleteProgress,
 ) (next UndeleteProgress, toMerge []TrashedRows, _ error) {
-	reserved, err := v.Propose(ctx, op.KindNewSeries, nil) // see CommitNoOp
+	reserved, err := v.ReserveVersion(ctx)
 	if err != nil {
 		return at, nil, err
 	}
@@ -78,7 +80,7 @@ func (v *Vnode) Undelete(
 		return next, toMerge, err
 	}
 	for i := range page {
-		page[i].HLCTime, page[i].Origin = reserved.Version.HLCTime, reserved.Version.Origin
+		page[i].HLCTime, page[i].Origin = reserved.HLCTime, reserved.Origin
 	}
 	written, err := v.Write(ctx, op.Statement{Op: op.Insert{Tables: page}})
 	next.Rows += written.Rows
@@ -179,6 +181,27 @@ func (v *Vnode) readDeletedTable(
 func (v *Vnode) MarkUndone(ctx context.Context, x apply.Deletion) error {
 	_, err := v.Write(ctx, op.Statement{Op: op.EndDelete{DeletionKey: x.DeletionKey, HLCTime: x.HLCTime, Undone: true}})
 	return err
+}
+
+// HeldRanges yields the time ranges that x hides, by table name, for up to limit tables at a time.
+func (v *Vnode) HeldRanges(x apply.Deletion, limit int) iter.Seq[map[string][]block.Range] {
+	return func(yield func(map[string][]block.Range) bool) {
+		view := v.current.Load()
+		for ids := view.HeldTables(x, 0, limit); len(ids) > 0; ids = view.HeldTables(x, ids[len(ids)-1]+1, limit) {
+			ranges, records := map[string][]block.Range{}, view.Records()
+			for _, of := range ids {
+				t := view.Catalog().Stored(of)
+				for _, h := range catalog.HoldsOf(records, store.Series(of)).Held {
+					if t != nil && h.Deletion(t) == x.DeletionKey {
+						ranges[t.Name] = append(ranges[t.Name], h.Range)
+					}
+				}
+			}
+			if len(ranges) > 0 && !yield(ranges) {
+				return
+			}
+		}
+	}
 }
 
 // PurgeDeletion ends the grace period of x, so that compaction discards its rows. It is idempotent.

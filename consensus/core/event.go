@@ -74,6 +74,7 @@ type (
 	// gets exactly one Accepted or Refused.
 	Propose struct {
 		Group   id.Group
+		Term    id.Term // if not zero, the entries are refused in any other term
 		Tickets []uint64
 		Data    [][]byte
 	}

@@ -76,7 +76,7 @@ func (g *group) notLeader() error {
 // accepts each ticket with the index of its entry. On an error it appends none of them.
 func (m *Machine) proposeTo(g *group, e Propose) error {
 	m.drain(g) // bring lastIndex up to date with the library
-	if !g.ready() {
+	if !g.ready() || e.Term != 0 && e.Term != g.term {
 		return g.notLeader()
 	}
 	hasData := slices.ContainsFunc(e.Data, func(data []byte) bool { return len(data) > 0 })

@@ -75,6 +75,8 @@ func (p *parser) alterTable(stable bool) Statement {
 	switch {
 	case !stable && p.accept("set", "tag"):
 		return p.setTags(s.Table)
+	case p.accept("changes"):
+		return &SetChanges{Table: s.Table, On: p.uint(1) == 1}
 	case p.accept("add"):
 		s.Action = AlterAdd
 	case p.accept("drop"):

@@ -90,7 +90,8 @@ type CreateDatabase struct {
 	DefaultPolicy string        // DEFAULT_POLICY: its name as a retention policy of InfluxDB
 	ReadOnly      bool          // READONLY 1
 	NoReplicate   bool          // REPLICATE 0
-	Restored      bool          // RESTORED: tnode restore is about to fill it
+	Changes       ChangeOptions
+	Restored      bool // RESTORED: tnode restore is about to fill it
 }
 
 // AlterDatabase is ALTER DATABASE. Pass Given to Apply with the database's current options.

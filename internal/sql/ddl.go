@@ -40,10 +40,10 @@ func (p *parser) create() Statement {
 		s := &CreateDatabase{IfNotExists: p.accept("if", "not", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
 		s.Given = p.settings(nil)
+		s.Changes.Exempt = p.unrecorded()
+		s.Given = p.settings(s.Given)
 		s.Restored = p.accept("restored")
-		if s.Restored {
-			s.Given = p.settings(s.Given)
-		}
+		s.Given = p.settings(s.Given)
 		s.Given = slices.DeleteFunc(s.Given, s.setField)
 		s.Options = p.applySettings(DefaultOptions(), s.Given)
 		return s

@@ -37,7 +37,7 @@ var Grammar = []Topic{{
 		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for a pipe that is behind " +
 		"(0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
 		"DEFAULT_POLICY is the retention policy by which clients of InfluxDB reach this database. " +
-		"DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL and REPLICATE have their own topics. " +
+		"DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL, CHANGES and REPLICATE have their own topics. " +
 		"These options of TDengine are accepted and have no effect: DURATION, UPDATE 1, UPDATE 2, ENCRYPT_ALGORITHM 'none', " +
 		strings.ToUpper(strings.Join(slices.Concat(inertOptions, ignoredDatabaseOptions), ", ")) + ".",
 	Table:    optionTable,
@@ -388,6 +388,19 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"It needs the ID if several are listed for the table, its super table or its child tables. " +
 		"Values that were written since remain. If some rows cannot be restored, it restores the others and returns an error.",
 	Examples: []string{"UNDELETE FROM pumps"},
+}, {
+	Name:   "REVERT",
+	Syntax: "REVERT {[db.]table | [db.]stable | db.*} WHERE condition",
+	Text: "Puts back the old values of the records in change_log that meet the condition, and returns their number. " +
+		"It keeps later corrections, and can be repeated. It removes no added rows. See tnode help reference/change-log.",
+	Examples: []string{"REVERT pumps WHERE account = 'anna' AND ts > NOW - 1h"},
+}, {
+	Name: "CHANGES",
+	Syntax: "ALTER {DATABASE db | TABLE [db.]name | STABLE [db.]name} CHANGES {0 | 1}\n" +
+		"ALTER DATABASE change_log DISK_PERCENT n",
+	Text: "With CHANGES 0, replaced values are not recorded in change_log. DISK_PERCENT limits its size. Both need a super user. " +
+		"SHOW CREATE DATABASE lists exempt tables as UNRECORDED (name, ...). Backups keep the settings, but pipes do not copy them.",
+	Examples: []string{"ALTER STABLE pumps CHANGES 0", "ALTER STABLE pumps CHANGES 1"},
 }, {
 	Name: "ALTER TABLE",
 	Syntax: "ALTER {TABLE | STABLE} [db.]name {ADD | MODIFY} {COLUMN | TAG} name type\n" +

@@ -64,6 +64,10 @@ func (s *CreateDatabase) setField(given Setting) bool {
 		s.MaxBackfill = time.Duration(given.Ints[0])
 	case "default_policy":
 		s.DefaultPolicy = given.Text
+	case "changes":
+		s.Changes.Off = given.Ints[0] == 0
+	case "disk_percent":
+		s.Changes.DiskPercent = int(given.Ints[0])
 	case "readonly":
 		s.ReadOnly = given.Ints[0] == 1
 	case "replicate":
@@ -131,6 +135,8 @@ var options = []option{
 	{names: "max_backfill", form: formSeconds, choices: "default"},
 	{names: "default_policy", form: formText},
 	{names: "replicate", max: 1, defaultInt: 1},
+	{names: "changes", max: 1, defaultInt: 1},
+	{names: "disk_percent", min: 1, max: 100, defaultInt: DefaultDiskPercent},
 	{names: "cache", max: maxIntOption, defaultInt: 16},
 	{names: "blocks", max: maxIntOption, defaultInt: 6},
 	{names: "buffer", max: maxIntOption, defaultInt: 256},
@@ -183,7 +189,7 @@ func DefaultOptions() (d DatabaseOptions) {
 
 // settings parses a list of database options, and appends them to given. Each may appear at most once.
 func (p *parser) settings(given []Setting) []Setting {
-	for p.tok.kind == word && !p.is("restored") {
+	for p.tok.kind == word && !p.is("restored") && !p.is("unrecorded") {
 		if p.skipDatabaseOption() {
 			continue
 		}

@@ -25,6 +25,8 @@ const (
 	RightImportUsers // import users and grants through a pipe
 	RightReadAll     // read all databases, including future ones
 	RightAck         // acknowledge the alarms on Permission.On
+	// RightReadRecords is RightRead on the change log, for a query that selects only the records of readable tables.
+	RightReadRecords
 )
 
 // Writes reports whether r is needed to change rows or tables.
@@ -106,7 +108,7 @@ func (s *AlterUser) Permissions() []Permission {
 
 // Permissions implements Statement.
 func (s *CreateDatabase) Permissions() []Permission {
-	if s.DegradeAfter != 0 || s.ReadOnly { // as in ALTER DATABASE
+	if s.DegradeAfter != 0 || s.ReadOnly || !s.Changes.IsZero() { // as in ALTER DATABASE
 		return superUserOnly
 	}
 	return []Permission{{Right: RightCreateDB}}

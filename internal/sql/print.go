@@ -322,7 +322,7 @@ func (s *CreateDatabase) Clauses() string {
 		when(s.MaxSilence != 0, " MAX_SILENCE "+FormatDegrade(s.MaxSilence)) +
 		when(s.MaxBackfill != 0, " MAX_BACKFILL "+FormatDegrade(s.MaxBackfill)) +
 		when(s.DefaultPolicy != "", " DEFAULT_POLICY "+col.Quote(s.DefaultPolicy)) +
-		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
+		when(s.NoReplicate, " REPLICATE 0") + s.Changes.String() + when(s.Restored, " RESTORED")
 }
 
 // String implements Statement.

@@ -53,7 +53,7 @@ func PropertiesOf(s Statement) Properties {
 		return Properties{Effect: ReadsOnly}
 	case *Insert, *CreateChildTables:
 		return Properties{Effect: AddsRows, Atomicity: Stepwise}
-	case *InsertSelect:
+	case *InsertSelect, *Revert:
 		return Properties{Atomicity: Counted, TimeLimit: PerStep}
 	case *CreateTable:
 		return Properties{Atomicity: Deferred, TimeLimit: SchemaWait, Idempotent: s.IfNotExists}
@@ -88,6 +88,8 @@ func PropertiesOf(s Statement) Properties {
 			p.Atomicity = Deferred
 		}
 		return p
+	case *SetChanges:
+		return Properties{Database: s.Table.Database}
 	case *DropDatabase:
 		return Properties{Database: s.Name}
 	case *Grant:

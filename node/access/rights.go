@@ -80,7 +80,8 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 		return &denial{reason: "a token cannot change a password: send the statement with your user name and current password"}
 	}
 
-	u, known := c.cluster.View().User(s.User)
+	view := c.cluster.View()
+	u, known := view.User(s.User)
 	if s.isRevoked(u) || c.isLoggedOut(s) {
 		return errLoginRevoked
 	}
@@ -96,6 +97,7 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 			"one device must not lock out the others"}
 	}
 
+	u = view.ForChangeLog(u)
 	for _, n := range needs {
 		if !known {
 			return deniedError(s, description, n)
@@ -103,6 +105,8 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 		switch may, err := c.hasRight(ctx, s, &u, n); {
 		case err != nil:
 			return err
+		case !may && view.IsChangeLog(s.DatabaseOf(n.On)):
+			return changeLogDenial(s, description, n)
 		case !may:
 			if n.Stable != "" && !u.MayInsert(s.DatabaseOf(n.On), n.Stable, "") {
 				n.On.Name = n.Stable // the grant that is missing
@@ -146,11 +150,17 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 		// These may need WRITE, but change no table.
 		return nil
 	}
-	if s.Pipe {
+
+	view := c.cluster.View()
+	for _, n := range needs {
+		if n.Right.Writes() && view.IsChangeLog(s.DatabaseOf(n.On)) && !c.mayChangeLog(s, description, needs) {
+			return changeLogDenial(s, description, n)
+		}
+	}
+	if s.Pipe || s.WritesRecords {
 		return nil
 	}
 
-	view := c.cluster.View()
 	for _, n := range needs {
 		if db, _ := view.Database(s.DatabaseOf(n.On)); db.ReadOnly && n.Right.Writes() {
 			return &ReadOnlyError{db.Name}
@@ -165,6 +175,34 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 		}
 	}
 	return nil
+}
+
+// mayChangeLog reports whether a request may write to the change log. A super user may delete records, and restore them.
+func (c *Controller) mayChangeLog(s Session, request fmt.Stringer, needs []sql.Permission) bool {
+	if s.WritesRecords || !c.UserOf(s).Super {
+		return s.WritesRecords
+	}
+	switch request.(type) {
+	case *sql.Delete, *sql.DropTable, *sql.UndropOrPurge:
+		return true
+	}
+	isRestore := slices.ContainsFunc(needs, func(n sql.Permission) bool { return n.Right == sql.RightReplicate })
+	return isRestore && !s.Pipe
+}
+
+// changeLogDenial is deniedError for the change log.
+func changeLogDenial(s Session, description fmt.Stringer, n sql.Permission) error {
+	log := sql.Scope{Database: s.DatabaseOf(n.On)}
+	reason := fmt.Sprintf("only the cluster writes to %s, and only a super user deletes from it", log.Database)
+	if !n.Right.Writes() {
+		data := sql.Scope{}
+		if n.On.Name != "" && len(n.On.Name) <= sql.MaxDatabaseName {
+			log.Table, data.Database = n.On.Name, n.On.Name
+		}
+		reason = fmt.Sprintf("user %[1]s needs READ on both the records and their tables "+
+			"(GRANT READ ON %[2]s TO %[1]s; GRANT READ ON %[3]s TO %[1]s)", s.User, log, data)
+	}
+	return &denial{reason: reason, request: shorten(description.String(), 100)}
 }
 
 // denial is the error for a request that is not permitted.
@@ -217,10 +255,12 @@ func (c *Controller) MayWrite(ctx context.Context, s Session, table sql.TableNam
 	return c.hasTableRight(ctx, s, new(c.UserOf(s)), sql.Permission{Right: sql.RightWrite, On: table, Stable: superTable})
 }
 
-// UserOf returns the session's account, or one without rights if it has been dropped.
+// UserOf returns the session's account, or one without rights if it has been dropped. Its grants on the change log are
+// those that take effect.
 func (c *Controller) UserOf(s Session) meta.User {
-	u, _ := c.cluster.View().User(s.User)
-	return u
+	view := c.cluster.View()
+	u, _ := view.User(s.User)
+	return view.ForChangeLog(u)
 }
 
 // hasRight reports whether u, which is not a super user, has the right n.
@@ -243,6 +283,9 @@ func (c *Controller) hasRight(ctx context.Context, s Session, u *meta.User, n sq
 		return u.ImportUsers, nil
 	case sql.RightReadAll:
 		return u.MayRead("", "", ""), nil
+	case sql.RightReadRecords:
+		asGranted, _ := c.cluster.View().User(u.Name)
+		return asGranted.MayRead(s.DatabaseOf(n.On), n.On.Name, ""), nil
 	case sql.RightRead, sql.RightInsert, sql.RightWrite, sql.RightAck, sql.RightDescribe:
 		return c.hasTableRight(ctx, s, u, n)
 	}

@@ -28,6 +28,8 @@ type Session struct {
 	Itemizes bool           // the client gets a list of its rejected lines, as it does with Import
 	Copies   bool           // the rows come from another table or database, like those of a stream, or with "Prefer: import=copy"
 	Stream   bool           // the statement computes or checks the results of a stream
+	// WritesRecords lets the session add to the change log. It belongs to a request that is admitted already.
+	WritesRecords bool
 	// NoViews hides all views. An alarm or a stream must not run another account's query with its own rights,
 	// even if a view has taken the name of its dropped table.
 	NoViews bool

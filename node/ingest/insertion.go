@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -111,6 +112,7 @@ type batch struct {
 
 	// The result of the write.
 	storedRows int64
+	changed    rpc.Changed
 	err        error
 }
 

@@ -124,14 +124,18 @@ func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string
 	}
 
 	s.Database = database
-	ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User, s.TokenID)
 	ctx, cancel := context.WithTimeoutCause(ctx, w.maxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := access.Enter(ctx, w.statements, s, InsertCost(bytes), "statements (statementMemory)")
-	if err != nil {
-		return 0, err
+
+	// Records must not wait for the memory or the calls of an account, because the writes that hold those wait for the records.
+	if !s.WritesRecords {
+		ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User, s.TokenID)
+		leave, err := access.Enter(ctx, w.statements, s, InsertCost(bytes), "statements (statementMemory)")
+		if err != nil {
+			return 0, err
+		}
+		defer leave()
 	}
-	defer leave()
 
 	return w.run(ctx, s, bytes, func(work *insertion) (err error) {
 		var target typedTarget

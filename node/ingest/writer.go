@@ -3,16 +3,19 @@ package ingest
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -90,8 +93,16 @@ func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
+	if len(p.Columns) == len(changedColumns) && p.Rows == 1 {
+		b.changed = rpc.Changed{Values: p.Columns[0].Value(0).Int, First: p.Columns[1].Value(0).Int, Last: p.Columns[2].Value(0).Int}
+		rpc.AddChanged(ctx, b.changed)
+	}
 	return p.Affected, nil
 }
+
+// changedColumns holds the rpc.Changed of a batch in its response, if it has replaced any value.
+var changedColumns = slices.Repeat([]col.Column{{Type: col.TypeBigInt, Length: col.TypeBigInt.Width()}}, 3)
 
 // HandleInsert stores forwarded rows on this host, which must lead their group.
 func (w *Writer) HandleInsert(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
@@ -108,11 +119,20 @@ func (w *Writer) writeLocal(ctx context.Context, g id.Group, stmtID op.Statement
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
+	ctx, tally := rpc.WithTally(ctx)
 	result, err := v.Write(ctx, op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}})
 	if err != nil {
 		return nil, err
 	}
-	return &route.Part{Affected: result.Rows}, nil
+
+	p := &route.Part{}
+	if c := tally.Sum(); c.Values > 0 {
+		number := func(n int64) col.Value { return col.Value{Type: col.TypeBigInt, Int: n} }
+		p = route.NewPart(changedColumns...)
+		p.AddRow(number(c.Values), number(c.First), number(c.Last))
+	}
+	p.Affected = result.Rows
+	return p, nil
 }
 
 // writeAll stores all batches. If every failure is due to a stale schema or route, it marks
@@ -153,14 +173,16 @@ func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
 func (w *Writer) recordStored(s access.Session, work *insertion) {
 	for i := range work.destinations {
 		dest := &work.destinations[i]
-		var rows int64
+		var rows, changed int64
 		for n := range dest.db.Groups {
 			if r := &work.routes[dest.firstRoute+n]; r.group != 0 && r.batch != noBatch {
 				rows += work.batches[r.batch].storedRows
+				changed += work.batches[r.batch].changed.Values
 			}
 		}
 		if !s.Internal {
 			w.senders.Stored(s.Sender(dest.db.Name), rows)
+			w.senders.Changed(s.Sender(dest.db.Name), changed)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 
 // administer runs a statement that changes the cluster's metadata. Statements about
 // balancing and pipes return once the change is recorded, before it has taken effect.
-// execEverywhere also waits until all reachable hosts have the new metadata.
+// ExecEverywhere also waits until all reachable hosts have the new metadata.
 func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.Statement) error {
 	switch q := parsed.(type) {
 	// Hosts and the cluster.
@@ -145,15 +145,15 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return err
 		}
 		c.All, c.Databases = q.AddAll, q.Add
-		return e.execEverywhere(ctx, command.AlterPipe{Name: q.Name, Change: c})
+		return e.ExecEverywhere(ctx, command.AlterPipe{Name: q.Name, Change: c})
 	case *sql.SwitchPipe:
-		return e.execEverywhere(ctx, command.SwitchPipe(*q))
+		return e.ExecEverywhere(ctx, command.SwitchPipe(*q))
 	case *sql.RepairPipe:
 		return e.cluster.Exec(ctx, command.RepairPipe(*q))
 	case *sql.SkipPipe:
 		return e.skipPipeTask(ctx, s, q)
 	case *sql.DropPipe:
-		return e.execEverywhere(ctx, command.DropPipe{Name: q.Name, Lenient: q.IfExists})
+		return e.ExecEverywhere(ctx, command.DropPipe{Name: q.Name, Lenient: q.IfExists})
 	case *sql.SetSchemaOwner:
 		return e.cluster.Exec(ctx, command.SetSchemaOwner{Database: q.Database})
 	}

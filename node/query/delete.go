@@ -98,6 +98,9 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 			change, err = src.Vnode.SelectTables(ctx, change)
 		}
 		change.Grace = catalog.Grace(cmp.Or(r.Grace, e.graceForStreams(src.Vnode.Group(), change.Range, r.Time.Now)))
+		if e.cluster.View().IsChangeLog(r.Database) { // to delete records is to erase them
+			change.Grace = catalog.Grace{}
+		}
 		change.Text = printable.Truncate(r.Text, catalog.MaxDeletionTextBytes)
 		return change, causeOr(ctx, err)
 	}

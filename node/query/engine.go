@@ -148,6 +148,7 @@ type Engine struct {
 	// These are immutable once the Engine is in use (handlers.go).
 	handlers     map[statementKind]handler
 	partHandlers map[statementKind]partHandler
+	changeLog    ChangeLog // may be nil
 }
 
 // New returns an Engine. It fills in the defaults of config.
@@ -262,6 +263,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 
 	s.Permit = e.access.NewPermit(s, needs...)
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
+	if err == nil {
+		err = e.createNamedLog(waitCtx, s, parsed, needs)
+	}
 	var result *Result
 	if err == nil {
 		var endChange func()
@@ -314,8 +318,10 @@ func (e *Engine) resolveNames(ctx context.Context, c *Call, parsed sql.Statement
 	if onViews, c.viewBytes, err = e.expandViews(ctx, c.Session, parsed); err != nil {
 		return nil, err
 	}
-	needs, c.matches, err = e.expandPatterns(ctx, c.Session, parsed)
-	return append(onViews, needs...), err
+	if needs, c.matches, err = e.expandPatterns(ctx, c.Session, parsed); err != nil {
+		return nil, err
+	}
+	return e.narrowLogQuery(c.Session, parsed, append(onViews, needs...))
 }
 
 // DatabaseName is meta.View.DatabaseName with this host's metadata.
@@ -369,5 +375,10 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q, Account: s.Account()})
 	}
 
-	return &Result{}, e.administer(ctx, s, parsed)
+	err := e.administer(ctx, s, parsed)
+	if _, isDrop := parsed.(*sql.DropDatabase); isDrop && err == nil {
+		c.Release()
+		e.EraseEnded(ctx)
+	}
+	return &Result{}, err
 }

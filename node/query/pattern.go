@@ -96,8 +96,9 @@ func (e *Engine) expandPatterns(ctx context.Context, s access.Session, parsed sq
 
 // readableMatches returns the databases that match a pattern, and in which the account may read the table.
 func (e *Engine) readableMatches(ctx context.Context, s access.Session, pattern sql.TableName) (databases []string, err error) {
-	for _, db := range e.cluster.View().Databases {
-		if !db.Ready || !sql.MatchDatabase(pattern.Database, db.Name) {
+	view := e.cluster.View()
+	for _, db := range view.Databases {
+		if !db.Ready || !sql.MatchDatabase(pattern.Database, db.Name) || view.IsChangeLog(db.Name) {
 			continue
 		}
 		readable, err := e.access.MayRead(ctx, s, sql.TableName{Database: db.Name, Name: pattern.Name})

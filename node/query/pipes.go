@@ -20,7 +20,7 @@ import (
 // replicates databases to another cluster, the sink, with one stream for each vgroup.
 //
 // The mnode owns the settings of pipes, and no state is kept here. But streams run on all hosts,
-// whose metadata may lag. execEverywhere therefore waits for the reachable hosts, so that they do
+// whose metadata may lag. ExecEverywhere therefore waits for the reachable hosts, so that they do
 // not send a row that is written after STOP PIPE has returned.
 
 // Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
@@ -33,9 +33,9 @@ type Pipes interface {
 	RefusedEntries(ctx context.Context, pipe uint64, g id.Group) meta.Skip
 }
 
-// execEverywhere runs a command that changes replication or write access. It returns once
+// ExecEverywhere runs a command that changes replication or write access. It returns once
 // all reachable hosts have applied it.
-func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
+func (e *Engine) ExecEverywhere(ctx context.Context, c command.Command) error {
 	if err := e.cluster.Exec(ctx, c); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (e *Engine) createPipe(ctx context.Context, q *sql.CreatePipe) error {
 			c.NewDatabases = append(c.NewDatabases, db.Name)
 		}
 	}
-	return e.execEverywhere(ctx, c)
+	return e.ExecEverywhere(ctx, c)
 }
 
 // skipPipeTask runs SKIP PIPE, which unblocks a stream by omitting a task: a range of log entries.

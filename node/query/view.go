@@ -134,7 +134,7 @@ func (e *Engine) createView(ctx context.Context, c Call, q *sql.CreateView) erro
 		return err
 	}
 	view := meta.SQLView{Name: name.Name, Owner: q.Owner, Query: meta.SQL(q.PortableText(name.Database))}
-	return e.execEverywhere(ctx, command.CreateView{Database: name.Database, View: view, OrReplace: q.OrReplace, Account: c.Session.User})
+	return e.ExecEverywhere(ctx, command.CreateView{Database: name.Database, View: view, OrReplace: q.OrReplace, Account: c.Session.User})
 }
 
 // dropView runs DROP VIEW.
@@ -144,7 +144,7 @@ func (e *Engine) dropView(ctx context.Context, s access.Session, q *sql.DropView
 	if err != nil {
 		return err
 	}
-	err = e.execEverywhere(ctx, command.DropView{View: name, Account: s.User, KeepGrants: hidden})
+	err = e.ExecEverywhere(ctx, command.DropView{View: name, Account: s.User, KeepGrants: hidden})
 	if q.IfExists && errors.Is(err, &meta.Error{Code: errcode.NoTable}) {
 		return nil
 	}

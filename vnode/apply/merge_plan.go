@@ -50,7 +50,20 @@ type TablePlan struct {
 	// For StepMerge:
 	catalog.SchemaMerge                         // provides Next, the new schema or nil, and Resync
 	tags                []op.TagState           // nil if they do not change
+	tagged              *catalog.Schema         // declares tags
 	Tombstones          catalog.RangeTombstones // the new range tombstones
+}
+
+// NewTags returns the tags that the step leaves in an existing table. ok is false if it changes none.
+func (p *TablePlan) NewTags() (_ op.SetTags, ok bool) {
+	if p.tags == nil {
+		return op.SetTags{}, false
+	}
+	set := op.SetTags{Table: p.local.Name}
+	for i, tag := range p.tagged.Tags() {
+		set.Names, set.Tags = append(set.Names, tag.Name), append(set.Tags, p.tags[i].Value)
+	}
+	return set, true
 }
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
@@ -112,7 +125,7 @@ func (v *LiveView) planMergeLocked(p TablePlan, remote *op.TableState, at catalo
 			return p, err
 		}
 	} else if tags := v.tagStates(p.local, schema); remote.MergeTags(schema, tags) {
-		p.tags = tags
+		p.tags, p.tagged = tags, schema
 	}
 	known := v.pipes.SharedRangeTombstones(v.store.Records(), p.local.ID)
 	for _, tombstone := range remote.Tombstones {

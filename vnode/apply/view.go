@@ -116,6 +116,13 @@ func (v *LiveView) OpenSeries(series []store.Series, span store.Span) *store.Vie
 	return v.store.View(series, span)
 }
 
+// OpenRows opens the rows of tables in span. The caller closes the store.View.
+func (v *LiveView) OpenRows(tables []*catalog.Table, span store.Span) *store.View {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.store.View(catalog.SeriesOf(v.store.Records(), tables), span)
+}
+
 // OpenQuery opens the tables, columns and time range of q. The caller closes the store.View.
 func (v *LiveView) OpenQuery(q *scan.Query) (*scan.Snapshot, error) {
 	// The tables are looked up without the store's lock, and again if Apply has changed the catalog

@@ -168,8 +168,8 @@ func (s *SparseRows) AbsentVersions(from, to int, rows ...Version) *RowVersions 
 }
 
 // SortByTime sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
-// for each column, the last row that names it wins.
-func (s *SparseRows) SortByTime() {
+// for each column, the last row that names it wins. replaced, if not nil, is called for each row of a column that loses.
+func (s *SparseRows) SortByTime(replaced func(ts int64, column *col.Values, loser, winner int)) {
 	times, ordered := s.Rows.Timestamps, true
 	for i := 1; i < len(times); i++ {
 		ordered = ordered && times[i-1] < times[i]
@@ -199,6 +199,11 @@ func (s *SparseRows) SortByTime() {
 			}
 			if s.isAbsent(j, row) {
 				absent.Set(c.Len())
+			}
+			for i := lo; i < hi && replaced != nil; i++ {
+				if order[i] != row && !s.isAbsent(j, order[i]) {
+					replaced(times[row], from, order[i], row)
+				}
 			}
 			c.Append(from, row, row+1)
 		}

@@ -14,7 +14,7 @@ import (
 // Estimates of heap bytes. TestCatalogBytesMatchHeap compares them with the real heap.
 const (
 	RecordOverhead  = 80  // a record in the store's tree, without key and value
-	tableOverhead   = 680 // a table with its record, its map entries and its entry in the head
+	tableOverhead   = 696 // a table with its record, its map entries and its entry in the head
 	schemaOverhead  = 470
 	columnOverhead  = 150
 	renameOverhead  = 110 // the naming time of a column or tag that was added or renamed

@@ -88,6 +88,14 @@ type Table struct {
 	// HeadSlot saves the store a lookup of Series. It is guarded by the store's lock.
 	HeadSlot store.Slot
 	nameHash uint32 // see HashName; zero if it is not known
+	// Claim is not persisted or cloned, and Apply does not use it. The lock of the vnode's turns guards it.
+	Claim Claim
+}
+
+// A Claim is what a leader knows about the timestamps of a table.
+type Claim struct {
+	Newest int64   // no write that this leader has accepted has a later row
+	Term   id.Term // in this term, no stored row is later either
 }
 
 // neverWritten is Table.NewestWrite of a table without rows and range tombstones.

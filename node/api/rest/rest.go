@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
@@ -96,7 +98,11 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 
 	session.Database, session.Zone = database, p.literalZone
 	r = api.AcceptStale(r)
-	result, err := h.runner.Run(statementContext(r), session, statement)
+	ctx, tally := rpc.WithTally(statementContext(r))
+	result, err := h.runner.Run(ctx, session, statement)
+	if c := tally.Sum(); c.Values > 0 {
+		w.Header().Set("Changed-Values", fmt.Sprintf("count=%d, first=%d, last=%d", c.Values, c.First, c.Last))
+	}
 	warning := api.ReportStale(w, r)
 	if err != nil && warning != "" { // a missing table, for example, may have been created since
 		code, text := outcome.Describe(err)

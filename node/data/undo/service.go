@@ -35,6 +35,8 @@ type Config struct {
 	Router  *route.Router
 	Access  *access.Controller
 	Backups *backup.Service
+	// EraseRecords deletes what the change log has about an item in the trash of groups, before a user purges the item.
+	EraseRecords func(ctx context.Context, groups []id.Group, item sql.Dropped) error
 }
 
 // A Service runs the statements about the trash. It is safe for concurrent use.

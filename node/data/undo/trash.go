@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -54,6 +55,11 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 // runUndrop runs UNDROP or PURGE. It merges the rows if the object cannot simply leave the trash.
 func (svc *Service) runUndrop(ctx context.Context, c query.Call, u *sql.UndropOrPurge) (*query.Result, error) {
 	ctx = rpc.WithWriter(ctx, c.View, c.Session.User, c.Session.TokenID)
+	if u.Purge {
+		c.Release() // the change log runs statements of its own
+		return &query.Result{}, svc.runPurge(ctx, c.Session, *u)
+	}
+
 	var err error
 	if copiesTable := u.As != "" && u.Object.Name != ""; !copiesTable {
 		waitCtx, cancel := svc.Engine.WithSchemaWait(ctx)
@@ -65,6 +71,27 @@ func (svc *Service) runUndrop(ctx context.Context, c query.Call, u *sql.UndropOr
 	}
 	c.Release() // a merge runs statements of its own
 	return svc.undropMerge(ctx, c.Session, *u, err)
+}
+
+// runPurge runs a user's PURGE of a database or table. Unlike the end of dropGrace for a table, it includes the change log.
+func (svc *Service) runPurge(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
+	ctx, cancel := svc.Engine.WithSchemaWait(ctx)
+	defer cancel()
+	defer svc.Engine.EraseEnded(ctx)
+
+	return svc.Router.RetryOnReroute(ctx, func() error {
+		if u.Object.Name != "" {
+			db, err := svc.Router.Database(ctx, s.DatabaseOf(u.Object))
+			if err != nil {
+				return err
+			}
+			item := sql.Dropped{Object: sql.TableName{Database: db.Name, Name: u.Object.Name}, ID: u.ID}
+			if err := svc.EraseRecords(ctx, []id.Group{route.ShardOf(u.Object.Name, db.Groups)}, item); err != nil {
+				return err
+			}
+		}
+		return svc.undropOrPurge(ctx, s, u)
+	})
 }
 
 // undropOrPurge runs UNDROP or PURGE of a database or table. For a table, it then restores or discards
@@ -275,7 +302,7 @@ func (svc *Service) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := svc.Engine.WithMaxWait(ctx)
 	defer cancel()
 	if d.Delete {
-		return svc.purgeDelete(ctx, sql.Undelete{Table: d.Object, ID: d.ID, Purge: true})
+		return svc.purgeDelete(ctx, sql.Undelete{Table: d.Object, ID: d.ID, Purge: true}, false)
 	}
 	return svc.undropOrPurge(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
 }

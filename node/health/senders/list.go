@@ -23,6 +23,7 @@ type Sender struct {
 	CeilingUsed   float64  `json:",omitzero"` // the share of its ceiling that it has used in the last minute; see Table.Paced
 	Telegraf      Telegraf `json:",omitzero"`
 	Rejected      int64
+	Changed       int64 `json:",omitzero"` // stored values that it has replaced
 	FailureAge    time.Duration
 	Reason        string // of the last failure
 	State         string `json:"-"`
@@ -158,6 +159,7 @@ func (s *Sender) add(other Sender) {
 	s.RowsPerSecond += other.RowsPerSecond
 	s.CeilingUsed += other.CeilingUsed
 	s.Rejected += other.Rejected
+	s.Changed += other.Changed
 	if other.FailureAge < s.FailureAge {
 		s.FailureAge, s.Reason = other.FailureAge, other.Reason
 	}
@@ -181,7 +183,7 @@ func (t *Table) localList(account string) (visible []Sender) {
 		if viewer.Super || e.key.Account == account {
 			visible = append(visible, Sender{
 				Key: e.key, WriteAge: ageOf(e.stored.last, now), RowsPerSecond: e.stored.perSecond(now),
-				Rejected: e.rejected, FailureAge: ageOf(e.failed, now), Reason: e.reason, Telegraf: e.telegraf,
+				Rejected: e.rejected, Changed: e.changed, FailureAge: ageOf(e.failed, now), Reason: e.reason, Telegraf: e.telegraf,
 				CeilingUsed: e.paced.perSecond(now) / float64(time.Second.Microseconds()),
 			})
 		}

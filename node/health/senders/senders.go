@@ -92,6 +92,7 @@ type entry struct {
 	paced    meter // the microseconds that the stored rows would have taken at the sender's ceiling
 	telegraf Telegraf
 	rejected int64
+	changed  int64 // stored values that it has replaced
 	failed   time.Time
 	reason   string
 
@@ -137,6 +138,16 @@ func (t *Table) Stored(k Key, rows int64) {
 	if a.addAddress(e.key.Address, now) {
 		t.saveSoon.Wake()
 	}
+}
+
+// Changed records that rows, which were also passed to Stored, have replaced stored values.
+func (t *Table) Changed(k Key, values int64) {
+	if values == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.touchLocked(k, time.Now()).changed += values
 }
 
 // Paced records that rows, which were also passed to Stored, came from a sender with a ceiling: the

@@ -30,7 +30,7 @@ func (l *Lister) showSenders(ctx context.Context, s access.Session) (*route.Part
 	t := route.NewPart(varchar("user_name", 24), varchar("address", 64), varchar("db_name", 64),
 		column("last_write", col.TypeTimestamp), column("rows_per_second", col.TypeDouble),
 		bigint("rejected"), column("last_failure", col.TypeTimestamp), varchar("last_reason", senders.MaxReasonBytes),
-		bigint("ceiling_percent"), varchar("state", 8), varchar("telegraf", 24), varchar("mqtt_for", 24))
+		bigint("ceiling_percent"), varchar("state", 8), varchar("telegraf", 24), varchar("mqtt_for", 24), bigint("changed_values"))
 	for _, x := range list {
 		var ceilingPercent col.Value
 		if x.CeilingUsed > 0 {
@@ -39,7 +39,7 @@ func (l *Lister) showSenders(ctx context.Context, s access.Session) (*route.Part
 		t.AddRow(text(x.Account), text(x.Address), text(x.Database),
 			ago(x.WriteAge), doubleValue(math.Round(100*x.RowsPerSecond)/100),
 			integer(x.Rejected), ago(x.FailureAge), text(x.Reason), ceilingPercent, text(x.State),
-			text(x.Telegraf.Version), text(x.Telegraf.MQTTFor))
+			text(x.Telegraf.Version), text(x.Telegraf.MQTTFor), integer(x.Changed))
 	}
 	return t, nil
 }

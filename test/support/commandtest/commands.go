@@ -130,6 +130,9 @@ func All() []command.Command {
 		command.CreateView{Database: "back", View: meta.SQLView{Name: "daily", Query: "SELECT 1"}, Account: "root"},
 		command.CreateView{Database: "back", View: meta.SQLView{Name: "net", Owner: "far", Query: "SELECT 2"}, OrReplace: true, Account: "root"},
 		command.DropView{View: sql.TableName{Database: "back", Name: "daily"}, Account: "root", KeepGrants: true},
+		command.SetChanges{Database: "back", Table: "forecast"},
+		command.SetDiskPercent{Database: "back", Percent: 10},
+		command.EndErasure{Erasure: meta.Erasure{Database: "back"}},
 	})
 }
 

@@ -1,0 +1,2 @@
+// Package hosttest tests the change log on real hosts. It contains only tests.
+package hosttest
