@@ -236,7 +236,7 @@ func (s *source) skipChangedVgroups(hashes map[id.Group][]byte) {
 			continue
 		}
 		s.pinned.skipped[g] = true
-		if days := s.pinned.days[g]; len(days) > 0 && s.selection.includes(listed.Shard.Database) {
+		if days := s.pinned.days[g]; len(days) > 0 && s.selection.includesVgroup(listed.Shard) {
 			s.missing = append(s.missing, fmt.Sprintf("%s, vgroup %d: lost all %s of %s: %v",
 				listed.Shard.Database, g, formatRows(listed.Rows), dayRange(days, " to "), errChanged))
 		}

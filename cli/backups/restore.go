@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -335,9 +336,20 @@ func (r *restoreState) wait() error {
 // beginVgroup starts a vgroup and creates its database if necessary. If the database cannot be
 // created, all its vgroups are skipped.
 func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
-	r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil
+	r.skip = !r.selection.includesVgroup(s) || r.failed[s.Database] != nil
 	if r.skip {
 		return nil
+	}
+	if len(r.selection.Databases) == 0 && isChangeLog(s) {
+		users, err := r.tool.client.Query(ctx, "SHOW USERS") // any other account sees only itself
+		if err != nil {
+			return err
+		}
+		r.skip = !slices.ContainsFunc(users.Data, func(row []any) bool { return client.Text(row[users.Index("super")]) == "1" })
+		if r.skip {
+			r.tool.printf("Skipped %s, which only a super user may restore.", s.Database)
+			return nil
+		}
 	}
 
 	// --as allows only one database. In a stream, a second one is not known until it arrives.

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file defines the options of a restore: which databases, tables and times to restore, and
@@ -37,6 +38,21 @@ type Selection struct {
 
 func (sel *Selection) includes(database string) bool {
 	return len(sel.Databases) == 0 || slices.Contains(sel.Databases, database)
+}
+
+// includesVgroup is like includes. The change log belongs to a restore of everything, or to one that names it.
+func (sel *Selection) includesVgroup(s backup.Shard) bool {
+	isPartial := len(sel.Databases) == 0 && (sel.As != "" || sel.filters())
+	return sel.includes(s.Database) && (!isPartial || !isChangeLog(s))
+}
+
+func isChangeLog(s backup.Shard) bool {
+	q, err := new(Selection).target(s)
+	return err == nil && createsChangeLog(q)
+}
+
+func createsChangeLog(q *sql.CreateDatabase) bool {
+	return meta.IsChangeLogName(q.Name) && q.Changes.DiskPercent != 0
 }
 
 // includesDay reports whether a day overlaps [From, To).

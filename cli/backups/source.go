@@ -144,7 +144,7 @@ func (s *source) readContents() error {
 	}
 	s.manifest = manifest
 	s.vgroups = slices.DeleteFunc(slices.Clone(manifest.Parts), func(vgroup backup.PartSummary) bool {
-		return !s.selection.includes(vgroup.Shard.Database)
+		return !s.selection.includesVgroup(vgroup.Shard)
 	})
 	s.missing = append(s.missing, missingLines(manifest.Missing, s.selection)...)
 	return err

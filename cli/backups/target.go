@@ -45,7 +45,8 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 	if !slices.ContainsFunc(names.Data, func(row []any) bool { return row[0] == q.Name }) {
 		return false, r.checkPipes(ctx, q)
 	}
-	if !r.selection.Merge && !r.selection.Overwrite {
+	// A restore only adds records to the change log, which may have been created since.
+	if !r.selection.Merge && !r.selection.Overwrite && !createsChangeLog(q) {
 		return true, fmt.Errorf("database %s exists and was not changed: "+
 			"use --as to restore under another name, --merge to add missing data or resume an interrupted restore, "+
 			"or --overwrite to replace values written since the backup", q.Name)
@@ -59,6 +60,10 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 	existing, ok := parsed.(*sql.CreateDatabase)
 	if !ok {
 		return true, fmt.Errorf("read the options of database %s: %w: use the cluster's version of tnode", q.Name, err)
+	}
+	if createsChangeLog(q) != createsChangeLog(existing) {
+		return true, fmt.Errorf("database %s was not changed, because it is the change log either here or in the backup, but not in both: "+
+			"restore it with --database and --as, and name the other databases with --database", q.Name)
 	}
 	r.precisions[q.Name] = existing.Options.Precision
 	// An interrupted restore has not set DEGRADE, but an operator may also have removed it.

@@ -182,9 +182,11 @@ func (c *Controller) mayChangeLog(s Session, request fmt.Stringer, needs []sql.P
 	if s.WritesRecords || !c.UserOf(s).Super {
 		return s.WritesRecords
 	}
-	switch request.(type) {
+	switch q := request.(type) {
 	case *sql.Delete, *sql.DropTable, *sql.UndropOrPurge:
 		return true
+	case *sql.CreateTable: // tnode restore begins with the super tables
+		return len(q.Tags) > 0
 	}
 	isRestore := slices.ContainsFunc(needs, func(n sql.Permission) bool { return n.Right == sql.RightReplicate })
 	return isRestore && !s.Pipe
