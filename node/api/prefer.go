@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -37,4 +38,11 @@ func ReportStale(w http.ResponseWriter, r *http.Request) (warning string) {
 	text := until.UTC().Format("2006-01-02T15:04:05.000Z") // rounds down
 	w.Header().Set("Complete-Until", text)
 	return "Not live: complete until " + text + ", because this host has no master"
+}
+
+// ReportChanges sets the header Changed-Values if the writes of a request have replaced stored values.
+func ReportChanges(w http.ResponseWriter, tally *rpc.Tally) {
+	if c := tally.Sum(); c.Values > 0 {
+		w.Header().Set("Changed-Values", fmt.Sprintf("count=%d, first=%d, last=%d", c.Values, c.First, c.Last))
+	}
 }

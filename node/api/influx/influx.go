@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/influxql"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
@@ -143,6 +144,8 @@ func statusOf(err error) int {
 }
 
 func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
+	ctx, tally := rpc.WithTally(r.Context())
+	r = r.WithContext(ctx)
 	err := h.senders.ServeWrite(r, r.URL.Query().Get("db"), statusOf, func(s access.Session, body []byte) error {
 		err := h.write(r, s, r.URL.Query().Get("rp"), nil, body)
 		if errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) { // on this text, Telegraf creates it and retries
@@ -150,6 +153,7 @@ func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	})
+	api.ReportChanges(w, tally) // for tnode import
 	respond(w, r, nil, keepBatch(r, api.ApplyPreference(w, r, err)))
 }
 

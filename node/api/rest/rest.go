@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -100,9 +99,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	r = api.AcceptStale(r)
 	ctx, tally := rpc.WithTally(statementContext(r))
 	result, err := h.runner.Run(ctx, session, statement)
-	if c := tally.Sum(); c.Values > 0 {
-		w.Header().Set("Changed-Values", fmt.Sprintf("count=%d, first=%d, last=%d", c.Values, c.First, c.Last))
-	}
+	api.ReportChanges(w, tally)
 	warning := api.ReportStale(w, r)
 	if err != nil && warning != "" { // a missing table, for example, may have been created since
 		code, text := outcome.Describe(err)
