@@ -36,7 +36,7 @@ type Config struct {
 	Database   string        // database for unqualified table names; default none
 	TryTimeout time.Duration // initial timeout of one attempt, if it can be retried on another host; default 2 s
 	// Timeout limits a statement, including all retries. For a Stream, it limits the wait for the
-	// first row and then each read. The default is 30 s. UNDELETE and UNDROP may run
+	// first row and then each read. The default is 30 s. UNDELETE, UNDROP and REVERT may run
 	// for as long as their host responds to each ping within this time.
 	Timeout     time.Duration
 	Unreachable time.Duration // how long to retry while no host accepts a connection; default 30 s
@@ -214,6 +214,7 @@ func (c *Client) failOver(ctx, caller context.Context, statement string, attempt
 			return nil
 		}
 
+		noteFailedAttempt(ctx, err)
 		if isFinal(err) {
 			r.resetFailures(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {

@@ -6,13 +6,13 @@ import (
 	"sync"
 )
 
-// UNDELETE and UNDROP may copy rows for hours, and start from the beginning if they are repeated. With
+// UNDELETE, UNDROP and REVERT may copy rows for hours, and start from the beginning if they are repeated. With
 // a time limit a large one could never finish, so the client waits for as long as the host responds to pings.
 
 // copiesRows reports whether an attempt at statement may outlast Config.Timeout.
 func copiesRows(statement string) bool {
 	first := firstWord(statement)
-	return first == "UNDELETE" || first == "UNDROP"
+	return first == "UNDELETE" || first == "UNDROP" || first == "REVERT"
 }
 
 // unlimitedKey marks the context of a request whose response header may take any time.

@@ -72,6 +72,7 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	}
 
 	r.status, r.header, r.body = resp.StatusCode, resp.Header, resp.Body
+	noteChanges(ctx, r.header.Get("Changed-Values"))
 	return r, nil
 }
 
