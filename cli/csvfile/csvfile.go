@@ -104,13 +104,19 @@ func parseColumn(row []any) (c col.Column, isTag bool) {
 		return c, false
 	}
 	c.Name = client.Text(row[0])
-	for t := range col.TypeGeometry + 1 {
-		if t.Valid() && t.String() == row[1] {
-			c.Type = t
-		}
-	}
+	c.Type = parseType(client.Text(row[1]))
 	c.Length, _ = strconv.Atoi(client.Text(row[2])) // the column is an INT
 	return c, row[3] == "TAG"
+}
+
+// parseType returns the type with a name, or col.TypeNull.
+func parseType(name string) col.Type {
+	for t := range col.TypeGeometry + 1 {
+		if t.Valid() && t.String() == name {
+			return t
+		}
+	}
+	return col.TypeNull
 }
 
 var errNoTable = errors.New("not a stored table")

@@ -140,7 +140,9 @@ func TestResumedExportIsCompleteUntilItBegan(t *testing.T) {
 }
 
 func TestCheckpointFormat(t *testing.T) {
-	b, _ := json.Marshal(checkpoint{identity{"a", "t", "i"}, 1, 2, 3, true, 4, 5, 6, "p1", "2026-03-01T00:00:00.000Z", 0, time.Time{}, time.Time{}})
+	b, _ := json.Marshal(checkpoint{
+		identity{"a", "t", "i"}, 1, 2, 3, true, 4, 5, 6, "p1", "2026-03-01T00:00:00.000Z", 0, time.Time{}, time.Time{}, 0,
+	})
 	golden.CheckFormat(t, "checkpoint.golden", checkfile.Encode(checkpointMagic, b))
 }
 

@@ -49,6 +49,7 @@ type importer struct {
 	in      *input
 	summary summary
 	out     *output // the rejected lines; nil in a dry run
+	changes changeReport
 
 	// prepare sets these fields.
 	db        database
@@ -62,6 +63,7 @@ type importer struct {
 	conflict  error             // two lines give one cell different values
 
 	comparison *comparison // the codec adds the cells of each row to it, unless it is nil
+	forecast   *forecast   // likewise, in the last pass of a dry run
 
 	preview [][]string // the first valid rows; nil unless a dry run collects them
 	sending bool       // the codec sets the clauses and values of rows
@@ -126,7 +128,7 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 		return err
 	}
 	if o.DryRun {
-		return m.dryRun(ctx)
+		return m.dryRun(ctx, created != "")
 	}
 
 	m.out, err = j.openOutput(o.Rejects, identity{
@@ -138,8 +140,16 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 		return err
 	}
 	defer m.out.close()
+	if err := m.beginChanges(ctx); err != nil {
+		return err
+	}
 
-	switch err := m.run(ctx); {
+	err = m.run(ctx)
+	if err == nil {
+		fmt.Fprint(j.Log, m.report("Imported"))
+	}
+	fmt.Fprint(j.Log, m.describeChanges(err != nil))
+	switch {
 	case errors.Is(err, errTooManyRejects):
 		return err
 	case errors.Is(err, errChanged):
@@ -148,7 +158,6 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 		return fmt.Errorf("the import is incomplete; the same command resumes it: %w", err)
 	}
 
-	fmt.Fprint(j.Log, m.report("Imported"))
 	if m.out.Rejected == 0 {
 		return nil
 	}
@@ -186,11 +195,24 @@ func (m *importer) checkKeep(r *row) error {
 func (m *importer) wantsPreview() bool { return m.preview != nil && len(m.preview) < previewRows }
 
 // dryRun prints the first rows and the summary. It cannot predict the lines that only the host rejects.
-func (m *importer) dryRun(ctx context.Context) error {
+func (m *importer) dryRun(ctx context.Context, targetExists bool) error {
 	m.preview = [][]string{}
-	if err := m.survey(ctx, allLines, nil); err != nil {
+	if targetExists && m.conflict == nil {
+		m.forecast = &forecast{importer: m, tables: map[string]*pendingCells{}}
+	}
+	err := m.survey(ctx, allLines, func(r *row) (rejected bool, err error) {
+		if m.forecast.wanted() && m.forecast.bytes >= maxForecastBytes {
+			err = m.forecast.flush(ctx)
+		}
+		return r.fault != nil, err
+	})
+	if err == nil && m.forecast.wanted() {
+		err = m.forecast.flush(ctx)
+	}
+	if err != nil {
 		return err
 	}
+
 	s := &m.summary
 	if err := s.findDuplicates(); err != nil {
 		return err
@@ -198,7 +220,7 @@ func (m *importer) dryRun(ctx context.Context) error {
 
 	var page screen.Page
 	page.Table(append(m.codec.headings(), m.preview...))
-	fmt.Fprintf(m.Log, "%s\n%s", page.String(), m.report("Would import"))
+	fmt.Fprintf(m.Log, "%s\n%s%s", page.String(), m.report("Would import"), m.forecast.describe())
 	if m.conflict != nil || s.rejected == 0 {
 		return m.conflict
 	}

@@ -61,7 +61,7 @@ func dryCreate(t *testing.T, content []byte, o Options) (string, error) {
 	var out strings.Builder
 	m.Log = &out
 	if err = newCSVCodec(m).createTable(t.Context()); err == nil {
-		err = m.dryRun(t.Context())
+		err = m.dryRun(t.Context(), false)
 	}
 	return fmt.Sprint(out.String(), err), err
 }

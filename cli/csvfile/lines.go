@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -13,6 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/csvfile/scan"
+	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
 )
 
@@ -73,6 +75,12 @@ func (c *lineCodec) convert(rec scan.Record, rows []row) ([]row, error) {
 			if err := c.comparison.add(&r, string(f.Key), hashCell(f.Bits, string(f.Text))); err != nil {
 				return rows, err
 			}
+		}
+	}
+	if r.fault == nil && c.forecast.wanted() {
+		for _, f := range p.Fields {
+			v := col.Value{Type: f.Type, Int: int64(f.Bits), Float: math.Float64frombits(f.Bits), Text: string(f.Text)}
+			c.forecast.add(p.Table, cellKey{r.time, string(f.Key)}, v)
 		}
 	}
 	return append(rows, r), nil

@@ -43,8 +43,10 @@ type checkpoint struct {
 	LastTable, LastTime     string // export: the last row written
 
 	Guarded       int64     `json:",omitzero"` // export: the texts that got an apostrophe
-	Began         time.Time `json:",omitzero"` // export: the cluster's time before the first query
+	Began         time.Time `json:",omitzero"` // the cluster's time before the first query or write
 	CompleteUntil time.Time `json:",omitzero"` // export: zero unless a host without a master has sent a part
+
+	Changed int64 `json:",omitzero"` // import: the stored values that were replaced
 }
 
 // noteResult accounts for a part of an export that is complete until the given time, or current if that is zero.

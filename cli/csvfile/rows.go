@@ -325,7 +325,26 @@ func (c *csvCodec) finishRow(r *row, fields []scan.Field) error {
 	case c.wantsPreview():
 		c.addPreview(r, s, fields)
 	}
+	if r.fault == nil && c.forecast.wanted() {
+		c.addToForecast(r, s, d)
+	}
 	return nil
+}
+
+// addToForecast adds the cells that encode would write, unless their table or column is new.
+func (c *csvCodec) addToForecast(r *row, s *shape, d *device) {
+	if c.schema.super && !c.children.names[d.table] {
+		return
+	}
+	for i, v := range c.values {
+		isOmitted := v.IsNull() && r.omittedNull
+		if !isOmitted && !s.cells[i].isNew {
+			c.forecast.add(d.name, cellKey{r.time, s.cells[i].Name}, v)
+		}
+	}
+	if c.KeepLast && s.rival != nil && !s.rival.isNew {
+		c.forecast.add(d.name, cellKey{r.time, s.rival.Name}, col.Value{})
+	}
 }
 
 // readValues sets c.values, and the fields of r that follow from them and from d.

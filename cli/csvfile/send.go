@@ -64,7 +64,7 @@ func (m *importer) sendAll(ctx context.Context) (err error) {
 		if err := m.readBatch(ctx, r, b); err != nil {
 			return err
 		}
-		if err := m.store(ctx, b.sendOrder()); err != nil {
+		if err := m.store(client.WithChanges(ctx, &m.changes.Changes), b.sendOrder()); err != nil {
 			return err
 		}
 		if m.out.Table == "" { // line protocol has found an empty database
@@ -216,7 +216,7 @@ func (m *importer) commit(rows []row, read *pass) error {
 		previous = r.line
 	}
 
-	o.pending = w.Bytes
+	o.pending, o.Changed = w.Bytes, m.changes.Values
 	o.Offset, o.Lines = read.offset(), read.reader.Lines
 	o.progress("%d%%: %d lines, %d rejected", 100*o.Offset/m.in.size, o.Rows, o.Rejected)
 	return o.commit()

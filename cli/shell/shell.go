@@ -205,10 +205,15 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 
 	start := time.Now()
 	var rows *client.Stream
+	var changes client.Changes
 	err := s.await(ctx, readsOnly, func() (err error) {
-		rows, err = s.client.Stream(ctx, statement)
+		rows, err = s.client.Stream(client.WithChanges(ctx, &changes), statement)
 		return err
 	})
+	_, isRevert := parsed.(*sql.Revert) // its result is that count
+	if changes.Values > 0 && !isRevert {
+		defer s.status("%s changed\n", screen.Count(changes.Values, "stored value")) // also after a partial write
+	}
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == int(errcode.DatabaseNotChosen) {
 		return fmt.Errorf("%w: select one with USE; SHOW DATABASES lists them", err)
 	}
