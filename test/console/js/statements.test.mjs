@@ -23,6 +23,11 @@ test('the change of an alarm replaces that alarm', () => {
   assert.deepEqual([...accepted, ...refused].filter((statement) => replacementProblem(statement, 'full') === ''), accepted);
 });
 
+test('the query page asks before a column or a tag is dropped, and calls that final', () => {
+  const statements = ['ALTER TABLE d.t DROP COLUMN v', 'alter stable d.s drop tag line'];
+  assert.deepEqual(statements.filter((statement) => mayDeleteData(statement) && !goesToTrash(statement)), statements);
+});
+
 test('a comment neither hides a DROP nor makes a query one', () => {
   const statements = ['/* select */ DROP TABLE d.t', '-- keep this\nSELECT * FROM d.t'];
   assert.deepEqual(statements.map(mayDeleteData), [true, false]);

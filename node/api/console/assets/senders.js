@@ -26,7 +26,8 @@ export function senderCard(signal) {
   function show() {
     const { shown, button } = shorten(senders);
     update(content,
-      table(['Account', 'State', 'Address', 'Database', 'Last write', numeric('Rows/s'), numeric('Rejected'), 'Last error'],
+      table(['Account', 'State', 'Address', 'Database', 'Last write', numeric('Rows/s'), numeric('Rejected'), numeric('Changed'),
+        'Last error'],
         shown.map(row), 'No sender is listed.'),
       button);
   }
@@ -44,6 +45,6 @@ export function senderCard(signal) {
 const row = (sender) => [
   sender.user_name, badge(stateTones[sender.state], sender.state), sender.address || '–', sender.db_name || '–',
   sender.last_write ? format.time(sender.last_write) : 'none recorded',
-  format.number(sender.rows_per_second), format.number(sender.rejected),
+  format.number(sender.rows_per_second), format.number(sender.rejected), format.number(sender.changed_values ?? 0),
   sender.last_failure && `${format.time(sender.last_failure)}: ${sender.last_reason}`,
 ];

@@ -1,8 +1,9 @@
 // This module is the page of current values: the newest value of each field of each series, with its age.
 // Its URL holds the search, as in #values?search=pump+3+flow.
 
-import { activeAlarms, concerns, historyDatabase } from './alarms.js';
+import { activeAlarms, concerns } from './alarms.js';
 import { completeUntil } from './api.js';
+import { withoutLogs } from './changelog.js';
 import { debounce, html, update } from './dom.js';
 import * as format from './format.js';
 import { keepLive } from './live.js';
@@ -74,7 +75,7 @@ const keyOf = ({ source, child, column }) => JSON.stringify([source.from, child,
 
 /** Returns {content, now}: the table of the values that match all words, the exact matches first, and the host's time. */
 async function load(words, signal) {
-  const tables = (await listTables('', '', signal, maxSearchedTables)).filter(({ database }) => database !== historyDatabase);
+  const tables = await withoutLogs(await listTables('', '', signal, maxSearchedTables), signal);
   const searched = tables.sort((a, b) => naturalOrder(a.database, b.database) || naturalOrder(a.table, b.table)).slice(0, maxSearchedTables);
   const { values: found, failures } = await find(searched, words, false, signal);
 

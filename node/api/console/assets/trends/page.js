@@ -3,8 +3,8 @@
 // A control changes the view, and each change aborts the requests for the previous view, so that a late answer
 // is never shown. The charts load one after the other, and a live refresh starts only after the last has ended.
 
-import { historyDatabase } from '../alarms.js';
 import { isDisplay } from '../api.js';
+import { withoutLogs } from '../changelog.js';
 import { debounce, html, update } from '../dom.js';
 import * as format from '../format.js';
 import { keepLive, showNotLive } from '../live.js';
@@ -199,7 +199,7 @@ export function trendsPage(root, signal) {
 /** Returns a selection of the first field of the first measurement, or null. */
 async function findExample(signal) {
   try {
-    const tables = (await listTables('', '', signal)).filter(({ database }) => database !== historyDatabase);
+    const tables = await withoutLogs(await listTables('', '', signal), signal);
     const [first] = tables.sort((a, b) => naturalOrder(a.table, b.table));
     if (!first) return null;
     const { database, table } = first;
