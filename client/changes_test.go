@@ -4,6 +4,8 @@ import (
 	"io"
 	"net/http"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestChanges(t *testing.T) {
@@ -35,4 +37,16 @@ func TestChanges(t *testing.T) {
 			t.Errorf("%s: got %+v and %v, want %+v", name, got, err, test.want)
 		}
 	}
+}
+
+func FuzzChanges(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("count=3, first=5, last=7")
+	f.Fuzz(func(t *testing.T, header string) {
+		var sum Changes
+		noteChanges(WithChanges(t.Context(), &sum), header)
+		if sum.Incomplete && sum != (Changes{Incomplete: true}) {
+			t.Errorf("the invalid header %q has added %+v", header, sum)
+		}
+	})
 }
