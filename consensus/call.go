@@ -127,6 +127,12 @@ func InTerm(ctx context.Context, term id.Term) context.Context {
 	return context.WithValue(ctx, termKey{}, term)
 }
 
+// RequiredTerm returns the term that InTerm has put into ctx, or zero.
+func RequiredTerm(ctx context.Context) id.Term {
+	term, _ := ctx.Value(termKey{}).(id.Term)
+	return term
+}
+
 // Propose appends data to the group's log and returns the state machine's result. It returns
 // ErrUnknownOutcome if ctx ends or leadership is lost while the entry is in flight.
 func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error) {
@@ -140,8 +146,7 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 
 	start := time.Now()
 	ticket, out := h.replies.register(r)
-	term, _ := ctx.Value(termKey{}).(id.Term)
-	if err := h.inbox.propose(g, term, ticket, data); err != nil {
+	if err := h.inbox.propose(g, RequiredTerm(ctx), ticket, data); err != nil {
 		h.replies.take(ticket)
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package vnode
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -109,6 +110,9 @@ func (v *Vnode) recordChanges(ctx context.Context, f *footprint) (*turn, error) 
 		return nil, nil
 	}
 	t, late, err := v.takeTurn(ctx, f.claims, f.columns)
+	if f.isDelivery && errors.Is(err, fault.ErrNoTable) {
+		return nil, fault.ErrStaleDelivery // as Apply would
+	}
 	if _, isStream := f.id.Token(); err != nil || len(late) == 0 || isStream { // a stream revises its own results all the time
 		return t, err
 	}
@@ -210,6 +214,7 @@ func (s *changeSearch) addMerged(at cell) error {
 }
 
 func (s *changeSearch) compareTags() error {
+	earlier := map[cell]col.Value{} // the statements of one WriteMany may set a tag more than once
 	for _, set := range s.tags {
 		t := s.v.Table(set.Table)
 		if t == nil || !s.isCovered(t) {
@@ -222,6 +227,12 @@ func (s *changeSearch) compareTags() error {
 				continue
 			}
 			c := Change{Table: t.Name, Stable: stableOf(t), IsTag: true, Column: name, Old: schema.Tag(t, at), New: set.Tags[i]}
+			tag := cell{t.Name, name, tagTime}
+			if value, ok := earlier[tag]; ok {
+				c.Old = value
+			}
+			earlier[tag] = c.New
+
 			if c.Old.IsNull() || c.Old == c.New {
 				continue
 			}
@@ -233,13 +244,26 @@ func (s *changeSearch) compareTags() error {
 	return nil
 }
 
+// currentTable returns the table whose rows the claim may replace, or nil. Since the turn was taken, an earlier one may have
+// created the table, or a clone may have got a newer schema.
+func (c *claim) currentTable(tables *catalog.Catalog) *catalog.Table {
+	if c.stable == 0 {
+		return cmp.Or(tables.Refresh(c.table), c.table)
+	}
+	t := tables.Table(c.name)
+	if t == nil || t.StableID() != c.stable { // the blocks do not fit another table, and Apply refuses them
+		return nil
+	}
+	return t
+}
+
 // compareRows compares the rows of s.late, and removes each claim that it has finished.
 func (s *changeSearch) compareRows(ctx context.Context, st *state, skipDamage bool) error {
 	tables, from := make([]*catalog.Table, 0, len(s.late)), int64(math.MaxInt64)
 	for i := range s.late {
 		c := &s.late[i]
-		if c.table == nil { // an earlier turn may have created it; the next one bounds it
-			c.table, c.unbounded = st.Catalog().Table(c.name), false
+		if t := c.currentTable(st.Catalog()); t != c.table { // the turn has not claimed t, so a later one must bound it
+			c.table, c.unbounded = t, false
 		}
 		if c.table != nil {
 			tables, from = append(tables, c.table), min(from, c.first)

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file orders the writes that may change the same value, so that changes.go can read what each one replaces. It runs
@@ -34,7 +35,8 @@ import (
 
 // A claim is one table of a write.
 type claim struct {
-	table       *catalog.Table // nil if the write may create it
+	table       *catalog.Table   // nil if the write may create it
+	stable      catalog.ObjectID // if not zero, the write finds the table by name, and needs a child of this super table
 	name        string
 	first, last int64 // the timestamps of its rows; both are tagTime for a change of tags
 
@@ -90,7 +92,12 @@ func (v *Vnode) takeTurn(ctx context.Context, claims []claim, columns uint64) (_
 		ended: make(chan struct{}),
 	}
 	t.holders.Store(1)
-	return t, q.take(t, claims, v.current.Load().Catalog()), nil
+	late, err := q.take(t, claims, v.current.Load().Catalog())
+	if err != nil {
+		q.release(t)
+		return nil, nil, err
+	}
+	return t, late, nil
 }
 
 // notProposedError returns the error of a statement that has failed with err before it was queued.
@@ -101,8 +108,9 @@ func notProposedError(ctx context.Context, err error) error {
 	return err
 }
 
-// take appends t to the open turns, and returns the late claims.
-func (q *turns) take(t *turn, claims []claim, tables *catalog.Catalog) (late []claim) {
+// take appends t to the open turns, and returns the late claims. It fails if a table has been dropped since the write was
+// prepared: an UNDROP could bring its rows back before the write is applied.
+func (q *turns) take(t *turn, claims []claim, tables *catalog.Catalog) (late []claim, _ error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	t.element = q.mu.open.PushBack(t)
@@ -113,6 +121,9 @@ func (q *turns) take(t *turn, claims []claim, tables *catalog.Catalog) (late []c
 			c.table = tables.Table(c.name)
 		} else {
 			c.table = tables.Refresh(c.table) // a clone has its own Claim
+			if c.table == nil {
+				return nil, fmt.Errorf("%w: %s", fault.ErrNoTable, c.name)
+			}
 		}
 		t.tables[i] = catalog.HashName(c.name, c.table)
 		t.first, t.last = min(t.first, c.first), max(t.last, c.last)
@@ -125,7 +136,7 @@ func (q *turns) take(t *turn, claims []claim, tables *catalog.Catalog) (late []c
 			c.table.Claim.Newest = max(c.table.Claim.Newest, c.last)
 		}
 	}
-	return late
+	return late, nil
 }
 
 // bound includes the stored rows of a table in its claim. The caller has waited for the table's earlier turns.
