@@ -1,6 +1,7 @@
 package tsbs
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -38,8 +39,10 @@ type shape struct {
 	values   int // the fields of a line, or the rows of a table in an INSERT
 	batch    int // the series in a request
 	order    order
-	standby  bool // the requests go to the host that is not master
-	backlog  bool // the samples are over a day old
+	standby  bool   // the requests go to the host that is not master
+	backlog  bool   // the samples are over a day old
+	prefix   string // of the names of its tables, except for remote write
+	clients  int    // zero means four
 }
 
 func collectorShapes(n int) []shape {
@@ -62,12 +65,16 @@ func collectorShapes(n int) []shape {
 // valuePeriod is the number of values after which those of a series repeat.
 const valuePeriod = 1009
 
-// requests encodes the rounds. The first round has each series once. It returns the requests of each round.
-func (c shape) requests(rounds int) (byRound [][][]byte) {
-	start := int(time.Now().Unix())*second + 10*minute // no sample becomes late while the systems take turns
+// startTime returns the time of the first round.
+func (c shape) startTime() int {
 	if c.backlog {
-		start = plantEpoch
+		return plantEpoch
 	}
+	return int(time.Now().Unix())*second + 10*minute // no sample becomes late while the systems take turns
+}
+
+// requests encodes the rounds. The first round has each series once. It returns the requests of each round.
+func (c shape) requests(start, rounds int) (byRound [][][]byte) {
 	values := processValues(rand.New(rand.NewPCG(1, 2)), valuePeriod)
 	encode := [...]func([]float64, int) batchEncoder{c.lineEncoder, c.remoteEncoder, c.insertEncoder}[c.protocol](values, start)
 
@@ -108,7 +115,7 @@ func (c shape) lineEncoder(values []float64, start int) batchEncoder {
 			if c.order == byException { // a time of its own, so that each line is a row
 				at = start + round*c.series + first + i
 			}
-			b = fmt.Appendf(b, "plant,hall=h%d,sensor=s%05d %s %d\n", s%20, s, fields[(s+round)%valuePeriod][1:], at)
+			b = fmt.Appendf(b, "%splant,hall=h%d,sensor=s%05d %s %d\n", c.prefix, s%20, s, fields[(s+round)%valuePeriod][1:], at)
 		}
 		return b
 	}
@@ -131,9 +138,9 @@ func (c shape) insertEncoder(values []float64, start int) batchEncoder {
 	return func(round, _ int, series []int) []byte {
 		b := []byte("INSERT INTO")
 		for _, s := range series {
-			b = fmt.Appendf(b, " c%d", s)
+			b = fmt.Appendf(b, " %sc%d", c.prefix, s)
 			if round == 0 {
-				b = fmt.Appendf(b, " USING plant TAGS (%d)", s)
+				b = fmt.Appendf(b, " USING %splant TAGS (%d)", c.prefix, s)
 			}
 			b = append(b, " VALUES"...)
 			for row := range c.values {
@@ -144,25 +151,47 @@ func (c shape) insertEncoder(values []float64, start int) batchEncoder {
 	}
 }
 
-// send writes requests of the shape from four clients, and returns the elapsed time.
+// send writes requests of the shape, and returns the elapsed time.
 func (c shape) send(s *system, bodies [][]byte) time.Duration {
-	const clients = 4
+	clients := cmp.Or(c.clients, 4)
 	return [...]func([][]byte, int) time.Duration{s.writeLines, s.writeRemote, s.write}[c.protocol](bodies, clients)
+}
+
+// createTable creates the super table of the shape in a pair, unless the protocol does that.
+func (c shape) createTable(s *system) {
+	if c.protocol == sqlInsert {
+		programs.Query(s.t, s.sql, "CREATE STABLE "+c.prefix+"plant (ts TIMESTAMP, v DOUBLE) TAGS (k INT)")
+	}
+}
+
+// checkRounds checks that a system has the rows of so many rounds.
+func (c shape) checkRounds(s *system, rounds int) {
+	table, rows := c.prefix+"plant", rounds*c.series
+	switch c.protocol {
+	case remoteWrite:
+		table = "metrics"
+	case sqlInsert:
+		rows *= c.values
+	}
+	s.checkCount(table, rows)
+}
+
+// connect directs the requests to the host that the shape names.
+func (c shape) connect(s *system) {
+	const masters = "SELECT DISTINCT dnode_id FROM information_schema.ins_vnodes WHERE db_name = 'd' AND status = 'leader'"
+	programs.Await(s.t, "one host is master of all vgroups", func() bool { return len(programs.Query(s.t, s.sql, masters).Data) == 1 })
+	s.connectToMaster()
+	if c.standby {
+		s.address = s.hosts[1-s.pair.Master("d")].HTTP
+	}
 }
 
 // start returns the systems that accept the shape. They have received the first round, which creates the series.
 func (c shape) start(t *testing.T, firstRound [][]byte) []*system {
 	systems := startPairs(t, defaultVgroups)
 	for _, s := range systems {
-		if c.protocol == sqlInsert {
-			programs.Query(t, s.sql, "CREATE STABLE plant (ts TIMESTAMP, v DOUBLE) TAGS (k INT)")
-		}
-		const masters = "SELECT DISTINCT dnode_id FROM information_schema.ins_vnodes WHERE db_name = 'd' AND status = 'leader'"
-		programs.Await(t, "one host is master of all vgroups", func() bool { return len(programs.Query(t, s.sql, masters).Data) == 1 })
-		s.connectToMaster()
-		if c.standby {
-			s.address = s.hosts[1-s.pair.Master("d")].HTTP
-		}
+		c.createTable(s)
+		c.connect(s)
 	}
 	if c.protocol != sqlInsert {
 		systems = append(systems, startVictoria(t)...)
@@ -182,7 +211,7 @@ func (c shape) measure(t *testing.T, r *report, values int) {
 	const turns = 10
 	rounds := max(1, values/(c.series*c.values))
 	values = rounds * c.series * c.values
-	requests := c.requests(1 + rounds)
+	requests := c.requests(c.startTime(), 1+rounds)
 	systems := c.start(t, requests[0])
 
 	cpu, elapsed := make([]float64, len(systems)), make([]time.Duration, len(systems))
@@ -202,13 +231,6 @@ func (c shape) measure(t *testing.T, r *report, values int) {
 		cpu[i] += sum(s.cpuSeconds())
 	}
 
-	table, rows := "plant", (1+rounds)*c.series
-	switch c.protocol {
-	case remoteWrite:
-		table = "metrics"
-	case sqlInsert:
-		rows *= c.values
-	}
 	for i, s := range systems {
 		// The stop causes the last flush. The time for which a system has waited for the restarts of the others does not count.
 		_, peak := s.memoryMB()
@@ -217,7 +239,7 @@ func (c shape) measure(t *testing.T, r *report, values int) {
 		r.add(c.name+": CPU of all hosts per value, ns", s, cpu[i]/float64(values)*1e9)
 		r.add(c.name+": values/s", s, float64(values)/elapsed[i].Seconds())
 		r.add(c.name+": peak memory of a host, MB", s, slices.Max(peak))
-		s.checkCount(table, rows)
+		c.checkRounds(s, 1+rounds)
 	}
 }
 

@@ -17,6 +17,7 @@ var suites = map[string]struct {
 	"dashboard":  {measureDashboard, 1},
 	"stored":     {measureStored, 1},
 	"collectors": {measureCollectors, 2},
+	"changes":    {measureChanges, 2},
 	"adhoc":      {measureAdHoc, 2},
 }
 
