@@ -73,6 +73,8 @@ type world struct {
 	columns []col.Column
 	faults  int // in a thousand steps
 
+	stalledUntil map[string]int // by the name of a step, the length of the trace from which it may run
+
 	cells        []cell // by value
 	acknowledged []int64
 	requests     []request
@@ -82,9 +84,9 @@ type world struct {
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{group: newGroup(t), random: rand.New(rand.NewPCG(seed, 0)), clock: 10}
-	w.faults = []int{10, 40, 100}[w.random.IntN(3)]
-	for i := range []int{2, 3, 70}[w.random.IntN(3)] { // a wide table has sparse blocks
+	w := &world{group: newGroup(t), random: rand.New(rand.NewPCG(seed, 0)), clock: 10, stalledUntil: map[string]int{}}
+	w.faults = []int{30, 60, 100}[w.random.IntN(3)]
+	for i := range []int{2, 2, 3, 70}[w.random.IntN(4)] { // a wide table has sparse blocks
 		w.columns = append(w.columns, vtest.IntColumn(fmt.Sprint("c", i)))
 	}
 	w.mustWrite(op.CreateStable{Name: "st", Columns: testrows.TableColumns(w.columns...), Tags: []col.Column{vtest.IntColumn("x")}})
@@ -94,7 +96,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 // choose returns the next step.
 func (w *world) choose() step {
 	w.collect()
-	r, progress := w.replicas[w.random.IntN(2)], w.steps()
+	r, progress := w.replicas[w.random.IntN(2)], w.unstalledSteps()
 	if w.random.IntN(1000) < w.faults {
 		return w.chooseFault(r)
 	}
@@ -112,8 +114,30 @@ func (w *world) choose() step {
 	return step{fmt.Sprintf("w%d sends to %s:%s", len(w.requests), r.name, req.text), func() { w.start(r, req) }}
 }
 
+// unstalledSteps returns the steps that make progress and are not stalled. If all writers are blocked, the stalls end.
+func (w *world) unstalledSteps() []step {
+	list := slices.DeleteFunc(w.steps(), func(s step) bool { return len(w.trace) < w.stalledUntil[s.name] })
+	if len(list) > 0 || len(w.writers) < maxWriters {
+		return list
+	}
+	clear(w.stalledUntil)
+	return w.steps()
+}
+
+// chooseStall delays a step for long enough that other writes and elections can overtake it.
+func (w *world) chooseStall(r *replica) step {
+	names := []string{r.name + " applies", r.name + " appends"}
+	if len(w.writers) > 0 {
+		names = append(names, w.writers[w.random.IntN(len(w.writers))].name+" records")
+	}
+	name, until := names[w.random.IntN(len(names))], len(w.trace)+20+w.random.IntN(200)
+	return step{"stall: " + name, func() { w.stalledUntil[name] = until }}
+}
+
 func (w *world) chooseFault(r *replica) step {
-	switch n := w.random.IntN(40); {
+	switch n := w.random.IntN(80); {
+	case n >= 45:
+		return w.chooseStall(r)
 	case n == 0:
 		return step{r.name + " flushes", func() { vtest.FlushAndCompact(w.t, r) }}
 	case n < 10 && len(w.writers) > 0:
@@ -220,7 +244,7 @@ func (w *world) newValue(req *request, at cell) col.Value {
 }
 
 // chooseTable returns one of two tables. Over time, new ones take their place.
-func (w *world) chooseTable() string { return fmt.Sprint("t", w.clock/12+w.random.Int64N(2)) }
+func (w *world) chooseTable() string { return fmt.Sprint("t", w.clock/6+w.random.Int64N(2)) }
 
 func (w *world) addSetTag(req *request) {
 	set := op.SetTags{Table: w.chooseTable(), Names: []string{"x"}, Tags: make([]col.Value, 1)}
@@ -232,7 +256,7 @@ func (w *world) addSetTag(req *request) {
 func (w *world) addInsert(req *request) {
 	tables := make([]op.TableRows, 1+w.random.IntN(5)/2)
 	w.begin(req, op.Insert{Tables: tables})
-	w.clock += w.random.Int64N(3) / 2
+	w.clock += w.random.Int64N(6) / 5
 
 	for i := range tables {
 		columns := w.columns
