@@ -10,7 +10,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/col"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -25,7 +24,6 @@ import (
 //     forecast that is rewritten all day displaces no correction by a person.
 
 const (
-	limitInterval = 2 * time.Second
 	// keepSlack is the part of its database's KEEP by which a record may be deleted early, so that deletions are rare.
 	keepSlack = 20
 	// fullAlarm is how long CHANGE_LOG_FULL lasts after records were displaced, unless the cause is removed.
@@ -34,7 +32,7 @@ const (
 	reclaimWait = 10 * time.Minute
 )
 
-// limitState belongs to Run, except for last.
+// limitState belongs to maintain, except for last.
 type limitState struct {
 	nextKeepCheck map[keepKey]time.Time
 	last          atomic.Pointer[displacement]
@@ -55,18 +53,6 @@ type displacement struct {
 	at          time.Time
 	diskPercent int
 	bytesAfter  uint64 // of the log
-}
-
-// Run maintains the log until ctx ends.
-func (s *Service) Run(ctx context.Context) error {
-	for failing := false; loop.Tick(ctx, limitInterval) == nil; {
-		err := errors.Join(s.probe(ctx), s.maintain(ctx))
-		if err != nil && !failing && ctx.Err() == nil {
-			s.Log.Warn("change log maintenance failed", "err", err)
-		}
-		failing = err != nil
-	}
-	return nil
 }
 
 func (s *Service) maintain(ctx context.Context) error {
@@ -110,7 +96,7 @@ func (s *Service) enforceKeep(ctx context.Context, view *meta.View, log meta.Dat
 			continue
 		}
 
-		err := s.eraseBefore(ctx, db.Name, s.Now().Add(-keep).Add(keep/keepSlack+limitInterval))
+		err := s.eraseBefore(ctx, db.Name, s.Now().Add(-keep).Add(keep/keepSlack+checkInterval))
 		if err == nil {
 			s.limits.nextKeepCheck[key] = time.Now().Add(keep / keepSlack)
 		}

@@ -90,7 +90,7 @@ func (l groupLog) Covers() func(table, stable string) bool {
 // Record implements vnode.ChangeLog.
 func (l groupLog) Record(ctx context.Context, isDelivery bool, find func(add func(vnode.Change) error) error) error {
 	db, _ := l.database()
-	r := &recording{service: l.service, db: db, account: cmp.Or(rpc.WriterOf(ctx), hostAccount)}
+	r := &recording{service: l.service, group: l.group, db: db, account: cmp.Or(rpc.WriterOf(ctx), hostAccount)}
 	r.mayProceed = isDelivery || onlyInserts(l.service.Host.View(), r.account, db.Name)
 
 	err := find(func(c vnode.Change) error {
@@ -120,6 +120,7 @@ func onlyInserts(view *meta.View, account, database string) bool {
 // A recording collects the records of one write.
 type recording struct {
 	service    *Service
+	group      id.Group
 	db         meta.Database
 	account    string
 	mayProceed bool  // the write must not fail for lack of its records
@@ -181,6 +182,9 @@ func (r *recording) flush(ctx context.Context) error {
 
 	if r.failure == nil {
 		r.failure = r.service.store(ctx, r.db.Name, rows)
+		if err := r.checkLeader(ctx); err != nil {
+			return err
+		}
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -194,6 +198,16 @@ func (r *recording) flush(ctx context.Context) error {
 	}
 	rpc.AddChanged(ctx, rpc.Changed{Values: records, First: first, Last: next - 1})
 	return nil
+}
+
+// checkLeader returns an error if the records have failed because this host was frozen or cut off. The write then belongs
+// to the new leader, which can record it.
+func (r *recording) checkLeader(ctx context.Context) error {
+	v, ok := r.service.Host.Vnode(r.group)
+	if r.failure == nil || !ok {
+		return nil
+	}
+	return v.ReadIgnoringSeal(ctx)
 }
 
 func (r *recording) describe(cause error) string {
@@ -292,7 +306,7 @@ func (st *recorderState) answered() {
 func (st *recorderState) isUnanswered() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return !st.unansweredSince.IsZero() && time.Since(st.unansweredSince) > limitInterval
+	return !st.unansweredSince.IsZero() && time.Since(st.unansweredSince) > checkInterval
 }
 
 // skip counts values that are replaced without a record.

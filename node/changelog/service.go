@@ -4,12 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -65,6 +67,28 @@ func (s *Service) Handlers() rpc.Handlers {
 	handlers.Add(methodRevert.Serve(s.serveRevert))
 	handlers.Add(methodErase.Serve(s.serveErase))
 	return handlers
+}
+
+// Run maintains the log until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	var both sync.WaitGroup
+	both.Go(func() { s.repeat(ctx, "probe", s.probe) }) // it must not wait for a compaction of maintain
+	both.Go(func() { s.repeat(ctx, "limits", s.maintain) })
+	both.Wait()
+	return nil
+}
+
+// checkInterval is the interval of the tasks of Run.
+const checkInterval = 2 * time.Second
+
+func (s *Service) repeat(ctx context.Context, task string, work func(context.Context) error) {
+	for failing := false; loop.Tick(ctx, checkInterval) == nil; {
+		err := work(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.Log.Warn("change log task failed", "task", task, "err", err)
+		}
+		failing = err != nil
+	}
 }
 
 // Findings returns the problems that this host has seen.
