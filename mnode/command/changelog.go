@@ -60,23 +60,35 @@ func (c SetDiskPercent) apply(v *meta.View, _ time.Time) meta.Result {
 	return changeDatabase(v, c.Database, func(db *meta.Database) { db.Changes.DiskPercent = c.Percent })
 }
 
-// beginErasure notes that the records of db must be deleted.
-func beginErasure(v *meta.View, db meta.Database, dropped time.Time) {
-	if log, exists := v.ChangeLog(); exists {
-		list := append(slices.Clone(log.Erasures), meta.Erasure{Database: db.Name, Created: db.Created, Dropped: dropped.UTC()})
-		mutableDatabase(v, log.Name).Erasures = list[max(0, len(list)-maxErasures):]
-	}
+// NoteMerge sets meta.Database.Merged.
+type NoteMerge struct{ Database string }
+
+func (c NoteMerge) apply(v *meta.View, now time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) { db.Merged = now })
 }
 
-// EndErasure records that the records of an Erasure are deleted.
-type EndErasure struct{ Erasure meta.Erasure }
+// beginErasure notes that the records of a database must be deleted.
+func beginErasure(v *meta.View, t meta.TrashedDatabase) {
+	log, exists := v.ChangeLog()
+	if !exists {
+		return
+	}
+	list := append(slices.Clone(log.Erasures), t.Life())
+	if t.RenamedFrom.Name != "" {
+		list = append(list, t.RenamedFrom)
+	}
+	mutableDatabase(v, log.Name).Erasures = list[max(0, len(list)-maxErasures):]
+}
+
+// EndErasure records that the records of one of meta.Database.Erasures are deleted.
+type EndErasure struct{ Life meta.Life }
 
 func (c EndErasure) apply(v *meta.View, _ time.Time) meta.Result {
 	if log, exists := v.ChangeLog(); exists {
-		rest := slices.DeleteFunc(slices.Clone(log.Erasures), func(e meta.Erasure) bool {
-			return e.Database == c.Erasure.Database && e.Created.Equal(c.Erasure.Created)
+		rest := slices.DeleteFunc(slices.Clone(log.Erasures), func(l meta.Life) bool {
+			return l.Name == c.Life.Name && l.Created.Equal(c.Life.Created)
 		})
-		mutableDatabase(v, log.Name).Erasures = append([]meta.Erasure(nil), rest...)
+		mutableDatabase(v, log.Name).Erasures = append([]meta.Life(nil), rest...)
 	}
 	return meta.Result{}
 }

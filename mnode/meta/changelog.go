@@ -45,20 +45,38 @@ func (v *View) IsChangeLog(name string) bool {
 	return exists && log.Name == name
 }
 
-// An Erasure lists the records of a database that has left the trash, until they are deleted from the change log.
-type Erasure struct {
-	Database         string
-	Created, Dropped time.Time // another database of that name may have records from other times
+// A Life is the time in which a database had a name. Records belong to the name, so those of a dropped database
+// are told from those of its namesake by their time.
+type Life struct {
+	Name             string
+	Created, Dropped time.Time
 }
 
-// HasNamesake reports whether a database of this name exists, or is in the trash.
-func (v *View) HasNamesake(name string) bool {
-	_, exists := v.Database(name)
-	return exists || slices.ContainsFunc(v.Trash, func(t TrashedDatabase) bool { return t.Name == name })
+// Life returns the life that the drop has ended.
+func (t TrashedDatabase) Life() Life { return Life{t.Name, t.Created, time.UnixMilli(t.Dropped).UTC()} }
+
+// Continues reports whether db may have the rows of a database or table that was dropped at this time, because a restore or an
+// UNDROP has written into db since. The records of those rows then stay with the name.
+func (db Database) Continues(dropped time.Time) bool { return db.Merged.After(dropped) }
+
+// FormerLives returns the lives of the other databases that have had this name, and may still have records. It omits
+// those that the present database continues.
+func (v *View) FormerLives(name string) []Life {
+	log, _ := v.ChangeLog()
+	lives := slices.Clone(log.Erasures)
+	for _, t := range v.Trash {
+		lives = append(lives, t.Life(), t.RenamedFrom)
+	}
+	for i := range v.Databases {
+		lives = append(lives, v.Databases[i].RenamedFrom)
+	}
+
+	db, _ := v.Database(name)
+	return slices.DeleteFunc(lives, func(l Life) bool { return l.Name != name || db.Continues(l.Dropped) })
 }
 
 // ForChangeLog returns u with the rights that it has on the change log. A grant there gives at most READ, and only on the
-// records of the databases that u may read entirely.
+// records of the databases that u may read entirely, and that have no FormerLives.
 func (v *View) ForChangeLog(u User) User {
 	onLog := func(g Grant) bool { return v.IsChangeLog(g.Database) }
 	if !slices.ContainsFunc(u.Grants, onLog) || u.MayRead("", "", "") {
@@ -68,7 +86,7 @@ func (v *View) ForChangeLog(u User) User {
 	log, _ := v.ChangeLog()
 	grants := slices.DeleteFunc(slices.Clone(u.Grants), onLog)
 	for _, db := range v.Databases {
-		if u.MayRead(log.Name, db.Name, "") && u.MayRead(db.Name, "", "") {
+		if u.MayRead(log.Name, db.Name, "") && u.MayRead(db.Name, "", "") && len(v.FormerLives(db.Name)) == 0 {
 			grants = append(grants, Grant{Database: log.Name, Table: db.Name, Read: true})
 		}
 	}

@@ -21,9 +21,11 @@ import (
 
 // This file deletes the records of what has ended for good, because they hold its values. For a table or deleted rows, that
 // is the first step of a super user's PURGE, which can therefore be repeated after a failure. For a database, the mnode
-// keeps a meta.Erasure until it is done. Every deletion is a DELETE in the audit log.
+// keeps an entry in meta.Database.Erasures until it is done.
+// Every deletion is a DELETE in the audit log.
 //
-// A name can be used again. While another object has it, only the records from the lifetime of the purged one are deleted.
+// A name can be used again. While another object has it, only the records from the lifetime of the purged one are deleted,
+// and none if that object may have received its rows.
 
 // methodErase deletes the records of a table or of rows that are in the trash of a vgroup.
 const methodErase rpc.JSON[sql.Dropped, rpc.None] = "changes.erase"
@@ -62,16 +64,15 @@ func (s *Service) serveErase(ctx context.Context, g id.Group, d sql.Dropped) (rp
 		return rpc.None{}, nil
 	}
 
-	condition := query.RecordsOf(name)
-	if len(namesakes) > 1 || v.Table(name) != nil || v.Stable(name) != nil {
-		condition += " AND " + lifetime(purged[0].Created(), time.UnixMilli(purged[0].Dropped))
+	condition, dropped := query.RecordsOf(name), time.UnixMilli(purged[0].Dropped)
+	isInUse := v.Table(name) != nil || v.Stable(name) != nil
+	if db, _ := s.Host.View().Database(d.Object.Database); isInUse && db.Continues(dropped) {
+		return rpc.None{}, nil
+	}
+	if isInUse || len(namesakes) > 1 {
+		condition += " AND " + query.RecordsIn(meta.Life{Created: purged[0].Created(), Dropped: dropped})
 	}
 	return rpc.None{}, s.erase(ctx, d.Object.Database, condition)
-}
-
-// lifetime returns the condition for the records between two times. dropped may be rounded down to a millisecond.
-func lifetime(created, dropped time.Time) string {
-	return fmt.Sprintf("ts BETWEEN %d AND %d", created.UnixNano(), dropped.Add(time.Millisecond).UnixNano())
 }
 
 // erase deletes those records of a database that meet a condition on ts and the tags.
@@ -138,26 +139,27 @@ func (s *Service) eraseRanges(
 // EraseEnded deletes the records of the databases that have ended. It is idempotent.
 func (s *Service) EraseEnded(ctx context.Context) error {
 	log, _ := s.Host.View().ChangeLog()
-	for _, e := range log.Erasures {
-		err := s.eraseDatabase(ctx, e)
+	for _, life := range log.Erasures {
+		err := s.eraseDatabase(ctx, life)
 		if err == nil {
-			err = s.Host.Exec(ctx, command.EndErasure{Erasure: e})
+			err = s.Host.Exec(ctx, command.EndErasure{Life: life})
 		}
 		if err != nil {
-			return fmt.Errorf("delete the records in %s: %w", s.tableOf(e.Database), err)
+			return fmt.Errorf("delete the records in %s: %w", s.tableOf(life.Name), err)
 		}
 	}
 	return nil
 }
 
-func (s *Service) eraseDatabase(ctx context.Context, e meta.Erasure) error {
-	if exists, err := s.hasTable(ctx, e.Database); !exists || err != nil {
+// eraseDatabase leaves the super table, because a DROP could take the first records of a database that is created just now.
+func (s *Service) eraseDatabase(ctx context.Context, life meta.Life) error {
+	view := s.Host.View()
+	namesake, isInUse := view.Database(life.Name)
+	if exists, err := s.hasTable(ctx, life.Name); !exists || err != nil || namesake.Continues(life.Dropped) {
 		return err
 	}
-	if s.Host.View().HasNamesake(e.Database) {
-		return s.erase(ctx, e.Database, lifetime(e.Created, e.Dropped))
+	if !isInUse && len(view.FormerLives(life.Name)) == 1 {
+		life.Created = time.Unix(0, 0) // a restore brings records that are older than their database
 	}
-
-	// The super table stays. A DROP could take the first records of a database that is created just now.
-	return s.erase(ctx, e.Database, fmt.Sprintf("ts <= %d", e.Dropped.Add(time.Millisecond).UnixNano()))
+	return s.erase(ctx, life.Name, query.RecordsIn(life))
 }

@@ -78,17 +78,22 @@ func (s *Service) enforceKeep(ctx context.Context, view *meta.View, log meta.Dat
 	due := s.limits.nextKeepCheck
 	s.limits.nextKeepCheck = map[keepKey]time.Time{}
 
+	// Of the databases that share a name, the longest KEEP counts. Otherwise a new one could erase the records of one in the trash.
+	keeps := map[string]int64{}
 	databases := slices.Clone(view.Databases)
 	for _, t := range view.Trash {
-		if _, isTaken := view.Database(t.Name); !isTaken {
-			databases = append(databases, t.Database)
+		databases = append(databases, t.Database)
+	}
+	for _, db := range databases {
+		for _, name := range []string{db.Name, db.RenamedFrom.Name} {
+			keeps[name] = max(keeps[name], db.Options.KeepMinutes)
 		}
 	}
 
 	var errs []error
-	for _, db := range databases {
-		key, keep := keepKey{db.Name, db.Options.KeepMinutes}, meta.KeepOf(db.Options.KeepMinutes)
-		if db.Options.KeepMinutes >= log.Options.KeepMinutes {
+	for name, minutes := range keeps {
+		key, keep := keepKey{name, minutes}, meta.KeepOf(minutes)
+		if name == "" || minutes >= log.Options.KeepMinutes {
 			continue
 		}
 		if time.Now().Before(due[key]) {
@@ -96,7 +101,7 @@ func (s *Service) enforceKeep(ctx context.Context, view *meta.View, log meta.Dat
 			continue
 		}
 
-		err := s.eraseBefore(ctx, db.Name, s.Now().Add(-keep).Add(keep/keepSlack+checkInterval))
+		err := s.eraseBefore(ctx, name, s.Now().Add(-keep).Add(keep/keepSlack+checkInterval))
 		if err == nil {
 			s.limits.nextKeepCheck[key] = time.Now().Add(keep / keepSlack)
 		}

@@ -91,6 +91,7 @@ func (l groupLog) Covers() func(table, stable string) bool {
 func (l groupLog) Record(ctx context.Context, isDelivery bool, find func(add func(vnode.Change) error) error) error {
 	db, _ := l.database()
 	r := &recording{service: l.service, group: l.group, db: db, account: cmp.Or(rpc.WriterOf(ctx), hostAccount)}
+	r.isRevert = ctx.Value(revertKey{}) != nil
 	r.mayProceed = isDelivery || onlyInserts(l.service.Host.View(), r.account, db.Name)
 
 	err := find(func(c vnode.Change) error {
@@ -123,6 +124,7 @@ type recording struct {
 	group      id.Group
 	db         meta.Database
 	account    string
+	isRevert   bool
 	mayProceed bool  // the write must not fail for lack of its records
 	failure    error // of the first flush that has failed; later ones do not try
 
@@ -133,7 +135,7 @@ type recording struct {
 }
 
 // recordWidth is the number of columns of a record.
-const recordWidth = 7
+const recordWidth = 8
 
 func (r *recording) add(c vnode.Change) {
 	if len(r.rows) == 0 || c.Table != r.table {
@@ -155,7 +157,9 @@ func (r *recording) add(c vnode.Change) {
 	}
 	oldNumber, oldText := loggedOf(c.Old).columns()
 	newNumber, newText := loggedOf(c.New).columns()
-	record := ingest.TableRows{Values: []col.Value{{}, rowTime, text(c.Column), oldNumber, newNumber, oldText, newText}}
+	record := ingest.TableRows{Values: []col.Value{
+		{}, rowTime, text(c.Column), oldNumber, newNumber, oldText, newText, col.Bool(r.isRevert),
+	}}
 
 	last := &r.rows[len(r.rows)-1]
 	last.Values = append(last.Values, record.Values...)

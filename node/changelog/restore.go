@@ -36,7 +36,7 @@ type place struct {
 	IsTag         bool  `json:",omitzero"`
 }
 
-// A history is the selected records of one place.
+// A history is the selected records of one place, and the others since the first of those.
 type history struct {
 	place
 	Steps []step // the newest first
@@ -45,6 +45,8 @@ type history struct {
 // A step is one record.
 type step struct {
 	Old, New logged
+	Kept     bool `json:",omitzero"` // it is not selected
+	IsRevert bool `json:",omitzero"`
 	at       int64
 }
 
@@ -57,18 +59,30 @@ func (h *history) bytes() (n int) {
 	return n
 }
 
-// undo returns the value that the place should have instead of present.
+// undo returns the value that the place should have instead of present. It is idempotent.
 //
-// A step is undone if the place has its new value, so a value that was written between two steps stays. Nothing is undone
-// unless the newest step explains the present value. Its old value does too, because the write may have failed after its
-// record. Both lead to the same result, which makes undo idempotent.
+// It goes back through the steps, and undoes each selected one whose new value the place has. That skips the records of
+// writes that have failed. It ends at a step that is not selected, which is somebody's later correction, unless a REVERT
+// has undone that step.
 func (h *history) undo(present logged) logged {
-	if len(h.Steps) == 0 || present != h.Steps[0].New && present != h.Steps[0].Old {
-		return present
-	}
-	for _, s := range h.Steps {
-		if present == s.New {
+	var revertedTo *logged // while it is set, the steps are those that an earlier REVERT has undone
+	for i, s := range h.Steps {
+		switch {
+		case revertedTo != nil:
+			if s.Old == *revertedTo {
+				revertedTo = nil
+			}
+		case s.New != present:
+			isSameWrite := i > 0 && s.New == h.Steps[i-1].New // it has had the row twice
+			if s.Old != present && !isSameWrite {             // the place was written without a record, as after a DELETE
+				return present
+			}
+		case !s.Kept:
 			present = s.Old
+		case s.IsRevert:
+			revertedTo = &h.Steps[i].New
+		default:
+			return present
 		}
 	}
 	return present
@@ -103,12 +117,16 @@ func (l *logged) UnmarshalJSON(b []byte) error {
 	return err
 }
 
+// revertKey marks the context of the writes of REVERT.
+type revertKey struct{}
+
 // serveRevert serves methodRevert.
 func (s *Service) serveRevert(ctx context.Context, g id.Group, histories []*history) (revertResult, error) {
 	v, err := s.leader(ctx, g)
 	if err != nil {
 		return revertResult{}, err
 	}
+	ctx = context.WithValue(ctx, revertKey{}, true)
 	return query.RetryOnSchemaChange(func() (revertResult, error) {
 		r := &restoration{vnode: v}
 		if err := r.run(ctx, histories); err != nil {

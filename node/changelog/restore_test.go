@@ -6,36 +6,63 @@ import (
 	"testing"
 )
 
-func number(n int) logged { return logged{IsNumber: true, Number: float64(n)} }
+// A timeline is a place with its writes, of which some are selected.
+type timeline struct {
+	history
+	present logged
+}
+
+func (l *timeline) write(s step) {
+	s.Old = l.present
+	if s.New != s.Old {
+		l.Steps, l.present = slices.Insert(l.Steps, 0, s), s.New
+	}
+}
 
 // Few distinct values make the coincidences frequent that could mislead undo.
 func TestUndo(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
+	value := func() logged { return logged{IsNumber: true, Number: float64(random.IntN(4))} }
 	for range 20000 {
-		var own history
-		original, present, onlyOwn := number(0), number(0), true
+		l := timeline{present: value()}
+		want := l.present // the last value of another account
 		for range random.IntN(6) {
-			next, kind := number(random.IntN(4)), random.IntN(5)
-			switch {
-			case next == present:
-			case kind == 0: // another account
-				present, onlyOwn = next, false
+			next, before := value(), l.present
+			switch kind := random.IntN(6); {
+			case next == before:
+			case kind == 0:
+				l.write(step{New: next, Kept: true})
+				want = next
 			case kind == 1: // the write fails after its record, and is repeated
-				own.Steps, present = slices.Insert(own.Steps, 0, step{Old: present, New: next}, step{Old: present, New: next}), next
+				l.write(step{New: next})
+				l.present = before
+				l.write(step{New: next})
+			case kind == 2: // another account's write is reverted
+				l.write(step{New: next, Kept: true})
+				l.write(step{New: before, Kept: true, IsRevert: true})
+			case kind == 3: // the statement has the row twice
+				if first := value(); first != next {
+					l.Steps = slices.Insert(l.Steps, 0, step{Old: first, New: next})
+				}
+				l.write(step{New: next})
 			default:
-				own.Steps, present = slices.Insert(own.Steps, 0, step{Old: present, New: next}), next
+				l.write(step{New: next})
 			}
 		}
 
-		undone := own.undo(present)
-		withRevert := history{Steps: slices.Insert(slices.Clone(own.Steps), 0, step{Old: present, New: undone})}
-		switch {
-		case onlyOwn && undone != original:
-			t.Fatalf("%v leads from %v to %v, and not to the original", own.Steps, present, undone)
-		case own.undo(undone) != undone, undone != present && withRevert.undo(undone) != undone:
-			t.Fatalf("a repetition of %v changes %v again", own.Steps, undone)
-		case own.undo(number(9)) != number(9):
-			t.Fatalf("%v replaces a later correction", own.Steps)
+		undone := l.undo(l.present)
+		if undone != want {
+			t.Fatalf("%+v leads from %v to %v, want %v", l.Steps, l.present, undone, want)
+		}
+		for _, kept := range []bool{false, true} { // the repetition may select the records of the first run
+			again := timeline{history{Steps: slices.Clone(l.Steps)}, l.present}
+			again.write(step{New: undone, Kept: kept, IsRevert: true})
+			if got := again.undo(undone); got != undone {
+				t.Fatalf("a repetition of %+v changes %v to %v", again.Steps, undone, got)
+			}
+		}
+		if unrecorded := (logged{IsNumber: true, Number: 9}); l.undo(unrecorded) != unrecorded {
+			t.Fatalf("%+v replaces a value that was written later", l.Steps)
 		}
 	}
 }

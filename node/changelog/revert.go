@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/col"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -16,6 +19,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -41,7 +46,8 @@ type reversion struct {
 	*Service
 	session  access.Session
 	database string
-	source   string // FROM and WHERE of a query for the selected records
+	source   string // FROM and WHERE of a query for the records of the statement's table
+	selects  string // the statement's condition, in parentheses
 	restored *atomic.Int64
 	misfits  []string // columns that cannot hold their old values
 }
@@ -75,13 +81,19 @@ func (r *reversion) run(ctx context.Context, q *sql.Revert) error {
 	if err := r.checkTarget(ctx, q.Table.Name); err != nil {
 		return err
 	}
-
-	r.source = fmt.Sprintf("FROM %s WHERE (%s)", r.tableOf(r.database), q.Where)
-	if q.Table.Name != "" {
-		r.source += " AND " + query.RecordsOf(q.Table.Name)
+	if err := r.checkCondition(q.Where); err != nil {
+		return err
 	}
+
+	conditions := append(query.OwnRecords(r.Host.View(), r.database), "true")
+	if q.Table.Name != "" {
+		conditions = append(conditions, query.RecordsOf(q.Table.Name))
+	}
+	r.source = fmt.Sprintf("FROM %s WHERE %s", r.tableOf(r.database), strings.Join(conditions, " AND "))
+	r.selects = "(" + q.Where.String() + ")"
+
 	var tables []string
-	err := r.query(ctx, r.session, "SELECT DISTINCT tbl "+r.source, func(row []col.Value) error {
+	err := r.query(ctx, r.session, "SELECT DISTINCT tbl "+r.source+" AND "+r.selects, func(row []col.Value) error {
 		tables = append(tables, row[0].Text)
 		return nil
 	})
@@ -104,6 +116,27 @@ func (r *reversion) checkTarget(ctx context.Context, table string) error {
 	db, err := r.Router.Database(ctx, r.database)
 	if err == nil && table != "" {
 		_, err = r.Router.FetchSchema(ctx, db, route.ShardOf(table, db.Groups), table)
+	}
+	return err
+}
+
+// checkCondition applies the rules of DELETE. The log counts in nanoseconds, so a bound in the unit of the user's database
+// would select every record.
+func (r *reversion) checkCondition(condition sql.Expr) error {
+	parsed, err := sql.Parse("CREATE STABLE s " + declaration)
+	declared, ok := parsed.(*sql.CreateTable)
+	if !ok {
+		return err
+	}
+	table := &plan.Table{Name: r.tableOf(r.database), Schema: route.Schema{Columns: declared.Columns, Tags: declared.Tags, Super: true}}
+	env := &expr.Env{Time: sql.TimeContext{Now: time.Now(), Zone: r.session.Zone}, Precision: col.Nanosecond, User: r.session.User}
+
+	_, err = plan.Where(condition, env, table, true, func(where sql.Expr, scope expr.Scope) error {
+		return query.CheckBoolean(env, where, scope)
+	})
+	if refusal, ok := errors.AsType[*sql.Error](err); ok {
+		forRevert := strings.NewReplacer("DELETE", "REVERT", "this database", table.Name.Database)
+		return &sql.Error{Code: refusal.Code, Text: forRevert.Replace(refusal.Text)}
 	}
 	return err
 }
@@ -136,14 +169,14 @@ var errTooMany = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: RE
 
 // halve returns two conditions that divide the records of source by the times of their rows. The first includes the tags.
 func (r *reversion) halve(ctx context.Context, source string) (halves []string, _ error) {
-	// An import writes its rows in order, so the bounds of ts spare the later queries most records.
-	const bounds = "SELECT MIN(CAST(row_time AS BIGINT)), MAX(CAST(row_time AS BIGINT)), MIN(CAST(ts AS BIGINT)), MAX(CAST(ts AS BIGINT)) "
-	err := r.query(ctx, r.session, bounds+source, func(row []col.Value) error {
+	// An import writes its rows in order, so the bound of ts spares the later queries many records.
+	const bounds = "SELECT MIN(CAST(row_time AS BIGINT)), MAX(CAST(row_time AS BIGINT)), MIN(CAST(ts AS BIGINT)) "
+	err := r.query(ctx, r.session, bounds+source+" AND "+r.selects, func(row []col.Value) error {
 		if row[0] == row[1] {
 			return errTooMany
 		}
 		middle := row[0].Int + int64(uint64(row[1].Int-row[0].Int)/2)
-		period := fmt.Sprintf(" AND ts BETWEEN %d AND %d", row[2].Int, row[3].Int)
+		period := fmt.Sprint(" AND ts >= ", row[2].Int)
 		halves = []string{
 			fmt.Sprintf("%s AND (row_time IS NULL OR CAST(row_time AS BIGINT) <= %d)", period, middle),
 			fmt.Sprintf("%s AND CAST(row_time AS BIGINT) > %d", period, middle),
@@ -153,25 +186,34 @@ func (r *reversion) halve(ctx context.Context, source string) (halves []string, 
 	return halves, err
 }
 
-// load returns the histories of the records of source, sorted by table and time, or errTooMany.
+// load returns the histories of the selected records of source, sorted by table and time, or errTooMany.
 func (r *reversion) load(ctx context.Context, source string) ([]*history, error) {
-	histories, bytes := map[place]*history{}, 0
-	statement := "SELECT tbl, row_time, col, ts, old_value, old_text, new_value, new_text " + source
-	err := r.query(ctx, r.session, statement, func(row []col.Value) error {
-		at := place{Table: row[0].Text, IsTag: row[1].IsNull(), Time: row[1].Int, Column: row[2].Text}
-		if histories[at] == nil {
-			histories[at] = &history{place: at}
-		}
-		next := step{at: row[3].Int, Old: loggedFrom(row[4], row[5]), New: loggedFrom(row[6], row[7])}
-		histories[at].Steps = append(histories[at].Steps, next)
+	histories, bytes, first := map[place]*history{}, 0, int64(math.MaxInt64)
+	read := func(condition string, kept bool) error {
+		statement := "SELECT tbl, row_time, col, ts, old_value, old_text, new_value, new_text, is_revert " + source + " AND " + condition
+		return r.query(ctx, r.session, statement, func(row []col.Value) error {
+			at := place{Table: row[0].Text, IsTag: row[1].IsNull(), Time: row[1].Int, Column: row[2].Text}
+			if histories[at] == nil && kept {
+				return nil
+			}
+			if histories[at] == nil {
+				histories[at] = &history{place: at}
+			}
 
-		bytes += next.bytes()
-		if bytes > maxLoadedBytes {
-			return errTooMany
-		}
-		return nil
-	})
+			next := step{at: row[3].Int, Old: loggedFrom(row[4], row[5]), New: loggedFrom(row[6], row[7]), Kept: kept, IsRevert: row[8].Int != 0}
+			histories[at].Steps = append(histories[at].Steps, next)
+			bytes, first = bytes+next.bytes(), min(first, next.at)
+			if bytes > maxLoadedBytes {
+				return errTooMany
+			}
+			return nil
+		})
+	}
 
+	err := read(r.selects, false)
+	if err == nil && len(histories) > 0 {
+		err = read(fmt.Sprintf("ts > %d AND CASE WHEN %s THEN false ELSE true END", first, r.selects), true)
+	}
 	return slices.SortedFunc(maps.Values(histories), func(a, b *history) int {
 		return cmp.Or(cmp.Compare(a.Table, b.Table), cmp.Compare(a.Time, b.Time))
 	}), err
@@ -185,7 +227,8 @@ func (r *reversion) send(ctx context.Context, histories []*history) error {
 	}
 	byGroup := map[id.Group][]*history{}
 	for _, h := range histories {
-		slices.SortFunc(h.Steps, func(a, b step) int { return cmp.Compare(b.at, a.at) })
+		slices.SortStableFunc(h.Steps, func(a, b step) int { return cmp.Compare(b.at, a.at) })
+		h.Steps = slices.CompactFunc(h.Steps, func(a, b step) bool { return a.at == b.at }) // NOW has moved between the two queries
 		g := route.ShardOf(h.Table, db.Groups)
 		byGroup[g] = append(byGroup[g], h)
 	}

@@ -25,7 +25,8 @@ const defaultKeepDays = 90
 
 // declaration is that of the super table of a database. A child has the records of one table and one account.
 var declaration = fmt.Sprintf("(ts TIMESTAMP, row_time TIMESTAMP, col VARCHAR(%[1]d), old_value DOUBLE, new_value DOUBLE, "+
-	"old_text VARCHAR(%[2]d), new_text VARCHAR(%[2]d)) TAGS (account VARCHAR(%[1]d), tbl VARCHAR(%[1]d), stb VARCHAR(%[1]d))",
+	"old_text VARCHAR(%[2]d), new_text VARCHAR(%[2]d), is_revert BOOL) "+
+	"TAGS (account VARCHAR(%[1]d), tbl VARCHAR(%[1]d), stb VARCHAR(%[1]d))",
 	catalog.MaxNameBytes, col.MaxVarcharBytes)
 
 var tagNames = []string{"account", "tbl", "stb"}

@@ -2,7 +2,10 @@ package query
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -26,6 +29,19 @@ func (e *Engine) UseChangeLog(log ChangeLog) { e.changeLog = log }
 func RecordsOf(tables ...string) string {
 	list := sql.TextList(tables)
 	return "(tbl IN " + list + " OR stb IN " + list + ")"
+}
+
+// RecordsIn returns the condition that selects the records of a life. Its end is rounded down to a millisecond.
+func RecordsIn(l meta.Life) string {
+	return fmt.Sprintf("ts BETWEEN %d AND %d", l.Created.UnixNano(), l.Dropped.Add(time.Millisecond).UnixNano())
+}
+
+// OwnRecords returns the conditions that exclude the records of the former databases of a name.
+func OwnRecords(view *meta.View, database string) (conditions []string) {
+	for _, l := range view.FormerLives(database) {
+		conditions = append(conditions, "NOT ("+RecordsIn(l)+")")
+	}
+	return conditions
 }
 
 // EraseEnded deletes the records of the databases that were just purged. After a failure, the change log's master does that.
@@ -68,8 +84,8 @@ func (e *Engine) createNamedLog(ctx context.Context, s access.Session, parsed sq
 	return nil
 }
 
-// narrowLogQuery limits the queries of the change log to the tables that the account may read, if those are only a part of
-// their database. It returns needs with the permissions that the statement then requires.
+// narrowLogQuery limits the queries of the change log to the records that the account may read, if those are only a part of
+// their super table. It returns needs with the permissions that the statement then requires.
 func (e *Engine) narrowLogQuery(s access.Session, parsed sql.Statement, needs []sql.Permission) ([]sql.Permission, error) {
 	view, root := e.cluster.View(), selectOf(parsed)
 	isLog := func(n sql.Permission) bool { return view.IsChangeLog(s.DatabaseOf(n.On)) }
@@ -81,27 +97,30 @@ func (e *Engine) narrowLogQuery(s access.Session, parsed sql.Statement, needs []
 	root.Selects(func(q *sql.Select) { queries = append(queries, q) })
 	u, _ := view.User(s.User)
 	for _, q := range queries {
-		if q.From == nil || q.From.Query != nil || q.From.Join != nil { // a join needs the right on the whole database
+		if q.From == nil || q.From.Query != nil || q.From.Join != nil { // a join needs the right on all records
 			continue
 		}
 		need, database := sql.Permission{Right: sql.RightRead, On: q.From.Table}, q.From.Table.Name
 		at := slices.Index(needs, need)
-		if at < 0 || !isLog(need) || u.MayRead(database, "", "") {
+		if at < 0 || !isLog(need) || u.MayRead("", "", "") {
 			continue
 		}
 
-		var tables []string
-		for _, g := range u.Grants {
-			if g.Database == database && g.Read {
-				tables = append(tables, g.Table)
-				needs = append(needs, sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database, Name: g.Table}})
-			}
+		conditions, readable := OwnRecords(view, database), readableTables(u, database)
+		if len(readable) == 0 {
+			continue
 		}
-		if len(tables) == 0 {
+		for _, table := range readable {
+			needs = append(needs, sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database, Name: table}})
+		}
+		if readable[0] != "" {
+			conditions = append(conditions, RecordsOf(readable...))
+		}
+		if len(conditions) == 0 {
 			continue
 		}
 
-		filter, err := sql.Parse("SELECT 1 FROM t WHERE " + RecordsOf(tables...))
+		filter, err := sql.Parse("SELECT 1 FROM t WHERE " + strings.Join(conditions, " AND "))
 		if err != nil {
 			return nil, err
 		}
@@ -112,4 +131,17 @@ func (e *Engine) narrowLogQuery(s access.Session, parsed sql.Statement, needs []
 		q.Where, needs[at].Right = where, sql.RightReadRecords
 	}
 	return needs, nil
+}
+
+// readableTables returns the tables of a database on which u has READ, or only "" if it may read all.
+func readableTables(u meta.User, database string) (tables []string) {
+	if u.MayRead(database, "", "") {
+		return []string{""}
+	}
+	for _, g := range u.Grants {
+		if g.Database == database && g.Read {
+			tables = append(tables, g.Table)
+		}
+	}
+	return tables
 }

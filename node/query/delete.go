@@ -132,7 +132,7 @@ func (e *Engine) compileDelete(
 	}
 	table := &queryplan.Table{Name: q.Table, Schema: src.declaration()}
 	w, err := queryplan.Where(q.Where, env, table, isNew, func(where sql.Expr, scope expr.Scope) error {
-		return checkBoolean(env, where, scope)
+		return CheckBoolean(env, where, scope)
 	})
 	if err != nil {
 		return op.Delete{}, err
@@ -152,9 +152,9 @@ func (e *Engine) compileDelete(
 	}, nil
 }
 
-// checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
+// CheckBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
 // is boolean. SELECT treats a nonzero number as true, so "hall = 3 OR 4" matches every table.
-func checkBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
+func CheckBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
 	if where == nil {
 		return nil
 	}

@@ -68,10 +68,10 @@ func TestShowCreateKeepsEveryOption(t *testing.T) {
 			return meta.Database{}, err
 		}
 		q := parsed.(*sql.CreateDatabase)
-		if superOnly := slices.Equal(q.Permissions(), new(sql.AlterDatabase).Permissions()); superOnly != (q.DegradeAfter != 0 || q.ReadOnly) {
+		if superOnly := slices.Equal(q.Permissions(), new(sql.AlterDatabase).Permissions()); superOnly != (q.DegradeAfter != 0 || q.ReadOnly || !q.Changes.IsZero()) {
 			t.Errorf("%s: requires a super user: %t", text, superOnly)
 		}
-		return meta.Database{Name: q.Name, Options: databaseOptions(q, q.Options), DegradeAfter: q.DegradeAfter, MaxSilence: q.MaxSilence, MaxBackfill: q.MaxBackfill, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate, DefaultPolicy: q.DefaultPolicy}, nil
+		return meta.Database{Name: q.Name, Options: databaseOptions(q, q.Options), DegradeAfter: q.DegradeAfter, MaxSilence: q.MaxSilence, MaxBackfill: q.MaxBackfill, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate, DefaultPolicy: q.DefaultPolicy, Changes: q.Changes}, nil
 	}
 	const create = "CREATE DATABASE d REPLICA 2 "
 	plain, _ := parse(create)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/bubble"
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -80,6 +81,43 @@ func TestRecordsEndWithTheDatabase(t *testing.T) {
 		recreate()
 		p.run("DROP DATABASE d PURGE")
 		p.CheckCells(listTables, "")
+	})
+}
+
+func TestMergedRowsKeepTheirRecords(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startPlant(t)
+		p.overwrite("d.t")
+		p.run("DROP TABLE d.t", "CREATE TABLE d.t (ts TIMESTAMP, v DOUBLE)")
+		pause()
+		p.run("UNDROP TABLE d.t", "PURGE TABLE d.t", "DROP DATABASE d", "CREATE DATABASE d")
+		pause()
+		p.run("UNDROP DATABASE d", "PURGE DATABASE d")
+		p.CheckCells("REVERT d.t WHERE true", "1")
+	})
+}
+
+func TestNamesakeGetsNoRecords(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startPlant(t)
+		p.overwrite("d.t")
+		mal := p.account("mal", "READ ON change_log.*")
+		p.run("ALTER USER mal CREATEDB 1", "DROP DATABASE d")
+		pause()
+		p.runAs(mal, "CREATE DATABASE d KEEP 1m DURATION 1m VGROUPS 1", "CREATE TABLE d.t (ts TIMESTAMP, v INT)",
+			"INSERT INTO d.t VALUES (NOW, 5) (NOW, 6)")
+		checkSeparate := func() {
+			t.Helper()
+			expect.Equal(t, fmt.Sprint(programs.Query(t, mal, listValues).Data), "[[5 6]]")
+			p.CheckCells(listValues, "1 2 5 6")
+		}
+		time.Sleep(70 * time.Second)
+		checkSeparate()
+
+		p.run("UNDROP DATABASE d AS former")
+		checkSeparate()
+		p.run("DROP DATABASE former PURGE")
+		p.CheckCells("SELECT COUNT(*) FROM change_log.d WHERE old_value = 1", "0")
 	})
 }
 

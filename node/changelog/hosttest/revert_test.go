@@ -37,6 +37,20 @@ func TestRevertKeepsLaterCorrections(t *testing.T) {
 	})
 }
 
+func TestRevertKeepsACorrectionToAnEarlierValue(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startPlant(t)
+		anna, ben := p.account("anna", "ALL ON d.*"), p.account("ben", "ALL ON d.*")
+		p.run("INSERT INTO d.p1 VALUES (@0, 70) (@1, 70) (@2, 70)")
+		p.runAs(anna, "INSERT INTO d.p1 VALUES (@0, 72)", "INSERT INTO d.p1 VALUES (@0, 1) (@1, 1) (@2, 1)")
+		p.runAs(ben, "INSERT INTO d.p1 VALUES (@0, 72) (@1, 72) (@2, 5)", "INSERT INTO d.p1 VALUES (@1, 1)")
+		p.CheckCells("REVERT d.p1 WHERE account = 'anna'", "0")
+
+		p.run("REVERT d.p1 WHERE account = 'ben' AND row_time = "+fmt.Sprint((p.start+2000)*1e6), "REVERT d.p1 WHERE account = 'anna'")
+		p.CheckCells("SELECT v FROM d.p1", "72 1 70")
+	})
+}
+
 func TestRevertRestoresEveryType(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		p := newPlant(testhost.StartPair(t))
@@ -66,6 +80,10 @@ func TestRevertNamesWhatItCannotRestore(t *testing.T) {
 		testhost.CheckRejected(t, p.Client, "REVERT d.t", errcode.Syntax, "needs a condition")
 		testhost.CheckRejected(t, p.Client, "REVERT d.typo WHERE true", errcode.NoTable, "typo")
 		testhost.CheckRejected(t, p.Client, "REVERT d.t WHERE v = 1", errcode.ColumnName, "v")
+		for _, condition := range []string{"ts > @0", "row_time = @0", "ts > NOW - 30", "account = 'anna' OR 1"} {
+			testhost.CheckRejected(t, p.Client, p.times.Replace("REVERT d.t WHERE "+condition), errcode.DeleteWhere, "REVERT: ")
+		}
+		p.CheckCells("REVERT d.t WHERE col = 'account' AND row_time > '2020-01-01' AND account = CURRENT_USER()", "0")
 
 		p.run("INSERT INTO d.t VALUES (@0, 1, 'a')", "INSERT INTO d.t VALUES (@0, 2, 'b')", "ALTER TABLE d.t RENAME COLUMN v w")
 		testhost.CheckRejected(t, p.Client, "REVERT d.t WHERE true", errcode.Invalid, "put back 1 values, but none of t.v")

@@ -39,7 +39,8 @@ func TestPartialRowUpdates(t *testing.T) {
 			programs.AwaitSeen(t, "both replicas have the same two rows", func() (bool, string) {
 				a, errA := c.Client.Vnodes(t.Context(), hosts[0].HTTP)
 				b, errB := c.Client.Vnodes(t.Context(), hosts[1].HTTP)
-				return len(a) == 1 && len(b) == 1 && a[0].Rows == 2 && a[0].Digest == b[0].Digest, fmt.Sprint(a, errA, b, errB)
+				isSame := len(a) == 2 && len(b) == 2 && a[0].Digest == b[0].Digest && a[1].Digest == b[1].Digest // the second is the change log
+				return isSame && a[0].Rows == 2, fmt.Sprint(a, errA, b, errB)
 			})
 		}
 	})

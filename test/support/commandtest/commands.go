@@ -132,7 +132,8 @@ func All() []command.Command {
 		command.DropView{View: sql.TableName{Database: "back", Name: "daily"}, Account: "root", KeepGrants: true},
 		command.SetChanges{Database: "back", Table: "forecast"},
 		command.SetDiskPercent{Database: "back", Percent: 10},
-		command.EndErasure{Erasure: meta.Erasure{Database: "back"}},
+		command.EndErasure{Life: meta.Life{Name: "back"}},
+		command.NoteMerge{Database: "back"},
 	})
 }
 
