@@ -32,6 +32,9 @@ type workload struct {
 func changeWorkloads(n int) []*workload {
 	lines := shape{series: n, values: 1, batch: 1000}
 	bulk := shape{protocol: sqlInsert, series: max(1, n/10), values: 100, batch: 10}
+	backlog := func(clients int) shape {
+		return shape{series: n, values: 1, batch: 5000, order: changingOrder, backlog: true, clients: clients}
+	}
 	named := func(name string, c shape) shape {
 		c.name = name
 		return c
@@ -39,7 +42,8 @@ func changeWorkloads(n int) []*workload {
 	return []*workload{
 		{shape: named("in order, line protocol", lines)},
 		{shape: shape{name: "in order, remote write", protocol: remoteWrite, series: n, values: 1, batch: 2000}},
-		{shape: shape{name: "in order, backlog", series: n, values: 1, batch: 5000, order: changingOrder, backlog: true}},
+		{shape: named("in order, backlog", backlog(1))},
+		{shape: named("backlog, requests overtake each other", backlog(4))},
 		{shape: named("resent, in bulk", bulk), history: sameRows},
 		{shape: named("late, in bulk", bulk), history: rowsBetween},
 		{shape: named("resent, one row per table", lines), history: sameRows},
