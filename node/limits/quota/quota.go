@@ -33,6 +33,9 @@ const (
 	catalogDivisor = 8
 	// catalogShareRatio gives one of several databases 15/16 of catalogMemory; see rate.WithinShare.
 	catalogShareRatio = 15
+	// changeLogDivisor lets the change log exceed catalogMemory by an eighth. It needs a table to record a change of an
+	// existing one, which must remain possible at the limit.
+	changeLogDivisor = 8
 	// memoryPerVnode is the usable memory that the default of supportVnodes requires for each
 	// replica. An idle replica takes about 0.4 MiB; a busy one also needs buffers.
 	memoryPerVnode = 8 << 20
@@ -119,7 +122,7 @@ func (q *catalogQuota) update(groups []meta.Group, own map[id.Group]int64, repor
 
 // reserve sets bytes aside on each replica of the groups, until release is called. It returns
 // a fault.ErrCatalogFull if a host would exceed its limit.
-func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (release func(), err error) {
+func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64, isChangeLog bool) (release func(), err error) {
 	// The bytes that each host needs: for groups that this host has too, and for the other groups.
 	shared, unshared := map[id.Host]int64{}, map[id.Host]int64{}
 	for _, g := range groups {
@@ -136,7 +139,7 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 	defer q.mu.Unlock()
 	for _, need := range []map[id.Host]int64{shared, unshared} {
 		for n := range need {
-			if err := q.checkLocked(self, n, shared[n]+unshared[n]); err != nil {
+			if err := q.checkLocked(self, n, shared[n]+unshared[n], isChangeLog); err != nil {
 				return nil, err
 			}
 		}
@@ -154,8 +157,13 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 
 // checkLocked returns an error if need more bytes do not fit on host n. Another host that has not
 // reported a limit passes.
-func (q *catalogQuota) checkLocked(self, n id.Host, need int64) error {
-	if used, limit := q.usageLocked(self, n); limit > 0 && used+need > limit {
+func (q *catalogQuota) checkLocked(self, n id.Host, need int64, isChangeLog bool) error {
+	used, limit := q.usageLocked(self, n)
+	allowed := limit
+	if isChangeLog {
+		allowed += limit / changeLogDivisor
+	}
+	if limit > 0 && used+need > allowed {
 		return fmt.Errorf("%w: dnode %d uses %.1f MiB of its %d MiB (catalogMemory), and the statement needs %d KiB more: %s",
 			fault.ErrCatalogFull, n, float64(used)/(1<<20), limit>>20, need>>10+1, catalogRemedy)
 	}
@@ -256,9 +264,10 @@ func (q *Quota) Reserve(group id.Group, bytes int64, allGroups bool) (release fu
 		groups = view.Vgroups(g.Database)
 	}
 	q.refresh()
-	release, err = q.catalog.reserve(q.host.Dnode(), groups, bytes)
-	if err != nil {
-		return nil, err
+	isChangeLog := view.IsChangeLog(g.Database)
+	release, err = q.catalog.reserve(q.host.Dnode(), groups, bytes, isChangeLog)
+	if err != nil || isChangeLog {
+		return release, err
 	}
 	if err := q.checkCatalogShare(view, g.Database, groups); err != nil {
 		release()
@@ -271,7 +280,11 @@ func (q *Quota) Reserve(group id.Group, bytes int64, allGroups bool) (release fu
 // host of the groups. Tables have no owner, so the database stands for the accounts that write to it.
 func (q *Quota) checkCatalogShare(view *meta.View, database string, groups []meta.Group) error {
 	host, free, limit := q.catalog.fullest(q.host.Dnode(), groups)
-	if len(view.Databases) < 2 || rate.WithinShare(limit-free, free, catalogShareRatio) {
+	databases := len(view.Databases)
+	if _, hasLog := view.ChangeLog(); hasLog { // it needs no share
+		databases--
+	}
+	if databases < 2 || rate.WithinShare(limit-free, free, catalogShareRatio) {
 		return nil
 	}
 	own, reported := q.Report().CatalogBytes, q.host.Quotas()[host].CatalogBytes

@@ -49,10 +49,10 @@ func TestCatalogQuota(t *testing.T) {
 			map[id.Host]plan.Quota{2: {MaxCatalogBytes: 100, CatalogBytes: map[id.Group]int64{3: 1, 4: 20}}})
 		wantFree := func(why string, bytes int64, groups ...meta.Group) (release func()) {
 			t.Helper()
-			if _, err := q.reserve(1, groups, bytes+1); !errors.Is(err, fault.ErrCatalogFull) {
+			if _, err := q.reserve(1, groups, bytes+1, false); !errors.Is(err, fault.ErrCatalogFull) {
 				t.Fatalf("%s: %d bytes: got %v, want ErrCatalogFull", why, bytes+1, err)
 			}
-			release, err := q.reserve(1, groups, bytes)
+			release, err := q.reserve(1, groups, bytes, false)
 			if err != nil {
 				t.Fatalf("%s: %d bytes: %v", why, bytes, err)
 			}

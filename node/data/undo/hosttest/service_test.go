@@ -93,7 +93,9 @@ func (h *testHost) useGateway(c query.Config) {
 	router := route.New(cluster, c.Zone, c.Boot)
 	h.engine = query.New(c, cluster, query.Services{Router: router, Access: s.Access, Writer: s.Writer, Memory: s.Memory, Statements: memory.NewGate(c.Memory / 2)}, log)
 	backups := backup.New(backup.Config{MaxWait: c.MaxWait, Memory: s.Memory, MaxFrameBytes: c.Memory / 2, Extend: h.engine.ExtendSchemas}, cluster, router, s.Access, log)
-	undo.New(undo.Config{Host: cluster, Engine: h.engine, Router: router, Access: s.Access, Backups: backups})
+	undo.New(undo.Config{
+		Host: cluster, Engine: h.engine, Router: router, Access: s.Access, Backups: backups, EraseRecords: s.Changes.EraseTrashed,
+	})
 }
 
 // newHost returns a host with the user joe and a database d. The children t and w are in different vgroups.
