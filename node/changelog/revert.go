@@ -47,7 +47,7 @@ type reversion struct {
 	session  access.Session
 	database string
 	source   string // FROM and WHERE of a query for the records of the statement's table
-	selects  string // the statement's condition, in parentheses
+	selects  string // the condition on them
 	restored *atomic.Int64
 	misfits  []string // columns that cannot hold their old values
 }
@@ -91,6 +91,9 @@ func (r *reversion) run(ctx context.Context, q *sql.Revert) error {
 	}
 	r.source = fmt.Sprintf("FROM %s WHERE %s", r.tableOf(r.database), strings.Join(conditions, " AND "))
 	r.selects = "(" + q.Where.String() + ")"
+	if !namesIsRevert(q.Where) { // "all my changes of today" must not bring back a mistake that I have reverted
+		r.selects += " AND NOT is_revert"
+	}
 
 	var tables []string
 	err := r.query(ctx, r.session, "SELECT DISTINCT tbl "+r.source+" AND "+r.selects, func(row []col.Value) error {
@@ -107,6 +110,15 @@ func (r *reversion) run(ctx context.Context, q *sql.Revert) error {
 		}
 	}
 	return nil
+}
+
+func namesIsRevert(condition sql.Expr) (found bool) {
+	sql.Walk(condition, func(e sql.Expr) bool {
+		ref, ok := e.(*sql.Ref)
+		found = found || ok && ref.Name == "is_revert"
+		return !found
+	})
+	return found
 }
 
 // checkTarget returns an error unless the database exists, and the table if it has a name.

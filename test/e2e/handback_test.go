@@ -136,6 +136,7 @@ func TestLastWriteIsHandedBack(t *testing.T) {
 			b.Start()
 			awaitValues(t, a, "SELECT n FROM d.t", "1 20")
 			awaitHandedBack(t, b)
+			awaitValues(t, a, "SELECT DISTINCT account, old_value, new_value FROM change_log.d", "(host) 2 20")
 			awaitInSync(t, c)
 			checkSameDigests(t, c, a, b, 2)
 		})

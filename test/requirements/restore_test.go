@@ -33,7 +33,7 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 	for _, option := range []string{"", "--merge", "--overwrite"} {
 		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would replicate", "CREATE DATABASE d ", "tnode pipe start -f")
 	}
-	a.Show(t, "SHOW DATABASES").Want(t, 0)
+	a.Show(t, "SHOW DATABASES").Want(t, 1).Want(t, 1, "name=change_log") // of the delivered tag
 	tnode(t, 0, "restore -h "+a.HTTP+" --as old "+backup)
 	a.Run(t, "CREATE DATABASE d VGROUPS 1")
 	b.pipe(t, 0, "start -t "+a.Peer+" d")

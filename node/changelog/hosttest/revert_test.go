@@ -32,8 +32,12 @@ func TestRevertKeepsLaterCorrections(t *testing.T) {
 		p.CheckCells("SELECT COUNT(*) FROM change_log.d WHERE account = 'root'", "6")
 
 		p.run("GRANT READ ON change_log.d TO anna")
-		p.runAs(anna, "REVERT d.* WHERE account = 'anna'", "REVERT d.* WHERE account = 'anna'") // the second selects the first
+		p.runAs(anna, "REVERT d.* WHERE account = 'anna'", "REVERT d.* WHERE account = 'anna'")
 		p.CheckCells("SELECT v FROM d.t", "70")
+
+		p.CheckCells("REVERT d.p2 WHERE account = 'root' AND row_time IS NULL", "0")
+		p.CheckCells("REVERT d.p2 WHERE is_revert AND row_time IS NULL", "1")
+		p.CheckCells("SELECT TAGS site FROM d.p2", "wrong")
 	})
 }
 

@@ -71,7 +71,7 @@ func CountRows(t testing.TB, c *client.Client) int64 {
 }
 
 // CheckSameDigests waits until both hosts have applied the same entries. It then compares the
-// digests of their replicas and checks the total number of rows.
+// digests of their replicas and checks the total number of rows outside the change log.
 func CheckSameDigests(t testing.TB, c *client.Client, a, b *Process, rows uint64) {
 	t.Helper()
 	var own [2][]client.Vnode
@@ -86,7 +86,9 @@ func CheckSameDigests(t testing.TB, c *client.Client, a, b *Process, rows uint64
 	})
 	var found uint64
 	for i, v := range own[0] {
-		found += v.Rows
+		if v.Database != "change_log" {
+			found += v.Rows
+		}
 		if v.Digest != own[1][i].Digest {
 			t.Errorf("group %d: digests differ at entry %d", v.Group, v.Applied)
 		}
