@@ -58,9 +58,10 @@ func TestImportReportsChanges(t *testing.T) {
 		{"m", `m,k=a\ b f=2.5,i=2i,o=true,s\ t="a\"c" 1796112000` + "\nm,k=new f=1 1796112000\n", lines, 2},
 	} {
 		stored := "SELECT * FROM d." + test.table
-		if test.table == "pumps" {
+		switch test.table {
+		case "pumps":
 			stored = "SELECT flow, rpm FROM d.pumps ORDER BY flow"
-		} else if test.table == "m" {
+		case "m":
 			stored += " WHERE k <> 'new'"
 		}
 		before, file := fmt.Sprint(programs.Query(t, c, stored).Data), importFile(t, test.content)

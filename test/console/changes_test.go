@@ -18,7 +18,9 @@ func TestChangedValues(t *testing.T) {
 			programs.Query(t, c.Client, statement)
 		}
 	}
-	column := func(statement, name string) []string { return programs.Column(t, programs.Query(t, c.Client, statement), name) }
+	column := func(statement, name string) []string {
+		return programs.Column(t, programs.Query(t, c.Client, statement), name)
+	}
 	run("CREATE DATABASE plant KEEP 36500d", "CREATE DATABASE change_log VGROUPS 1", createMeters,
 		"CREATE TABLE change_log.notes (ts TIMESTAMP, pages INT)", "INSERT INTO change_log.notes VALUES (NOW, 12)",
 		"CREATE TABLE plant.`"+markup+"` (ts TIMESTAMP, v INT)", "INSERT INTO plant.`"+markup+"` VALUES ('2026-12-01', 1)",

@@ -50,6 +50,7 @@ export async function withoutLogs(tables, signal) {
  * @returns {Promise<string[]>}
  */
 export async function recordedDatabases(log) {
+  /** @type {{stable_name: string}[]} */
   const rows = await api.query(`SELECT stable_name FROM information_schema.ins_stables WHERE db_name = ${api.quoteString(log)}`);
   return rows.map((row) => row.stable_name);
 }
@@ -62,6 +63,7 @@ export async function recordedDatabases(log) {
  * @returns {Promise<Change[]>}
  */
 export async function fetchChanges(log, database) {
+  /** @type {{data: [string, string, string, string, number][]}} */
   const { data } = await api.execute(`SELECT COALESCE(stb, tbl), account, _wstart, _wend, COUNT(*)
     FROM ${api.quoteName(log)}.${api.quoteName(database)} WHERE ts > NOW - ${listedDays}d
     PARTITION BY account, COALESCE(stb, tbl) SESSION(ts, ${gapSeconds}s) ORDER BY _wend DESC LIMIT ${maxListedChanges + 1}`);
