@@ -83,6 +83,7 @@ type Reader struct {
 	failAt     losses         // damaged ranges at which Next fails
 	pageBuffer []byte         // reused buffer
 	rows       []Row          // reused buffer
+	sections   [maxSections]sharedSection
 
 	columnTimes *columnTimes // of the view
 	skipCovered bool         // Next and Latest ignore the files that columnTimes covers
@@ -159,6 +160,7 @@ func (r *Reader) Close() {
 		c.release()
 	}
 	r.opened = nil
+	clear(r.sections[:])
 }
 
 // Begin positions r before the blocks of the series that overlap span.

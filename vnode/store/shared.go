@@ -120,7 +120,7 @@ func (c *fileCursor) readBlock(p region, buf []byte) ([]byte, error) {
 	c.reader.pageBuffer = append(c.reader.pageBuffer[:0], buf[1:]...)
 	r := unpack.Checked(c.reader.pageBuffer)
 	buf = buf[:0]
-	for range r.UpTo(2) {
+	for i := range r.UpTo(maxSections) {
 		buf = append(buf, r.Prefixed()...)
 		offset := r.UpTo(uint64(p.offset))
 		size := int(r.UpTo(min(uint64(p.offset)-offset, maxBlockBytes)))
@@ -129,19 +129,41 @@ func (c *fileCursor) readBlock(p region, buf []byte) ([]byte, error) {
 			break
 		}
 
-		buf = slices.Grow(buf, size)[:len(buf)+size]
-		section := buf[len(buf)-size:]
-		_, err := c.fd.ReadAt(section, int64(offset)) // readAt would move the read-ahead buffer
-		if err == nil && checksum(section) != sum {
-			err = errChecksum
-		}
-		if err != nil {
+		section, at := &c.reader.sections[i], region{offset: int64(offset), size: size, sum: sum}
+		if err := section.load(c, at); err != nil {
 			return nil, c.readError(p, fmt.Errorf("shared section at %d: %w", offset, err))
 		}
+		buf = append(buf, section.data...)
 	}
 
 	if r.Err() != nil {
 		return nil, fmt.Errorf("%s: references of the block at %d: %w", c.path, p.offset, r.Err())
 	}
 	return append(buf, r.Rest()...), nil
+}
+
+// maxSections is the number of sections to which a block can refer.
+const maxSections = 2
+
+// A sharedSection is the section that a reader has resolved last. The blocks of many tables refer to the same timestamps,
+// and reading those again for each would double the system calls.
+type sharedSection struct {
+	file *file // nil if data is not valid
+	at   region
+	data []byte
+}
+
+func (s *sharedSection) load(c *fileCursor, at region) error {
+	if s.file == c.file && s.at == at {
+		return nil
+	}
+	s.file, s.at, s.data = nil, at, slices.Grow(s.data[:0], at.size)[:at.size]
+	if _, err := c.fd.ReadAt(s.data, at.offset); err != nil { // readAt would move the read-ahead buffer
+		return err
+	}
+	if checksum(s.data) != at.sum {
+		return errChecksum
+	}
+	s.file = c.file
+	return nil
 }
