@@ -276,17 +276,17 @@ func (s site) checkRenewal() {
 		"/etc/telegraf/telegraf.d/tnode.conf", s.file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", readText(s.T, ca))
 	must(s.T, os.WriteFile(s.file, []byte(local.Replace(readText(s.T, "../../cli/collector/testdata/0.7.0-telegraf.conf"))), 0o600))
 
-	isNamed := func() bool {
+	isNamed := func(problem string) bool {
 		_, out := programs.Run(s.T, "", "tnode", "doctor", "--json", "-c", s.rig.ConfigFile(rig.A))
-		return strings.Contains(out, "collector line2 at "+s.rig.ClientAddress())
+		return strings.Contains(out, "collector line2 at "+s.rig.ClientAddress()+problem)
 	}
 	f := s.startSensors(1).warmUp()
-	if isNamed() {
-		s.T.Error("the doctor names a collector that its file sustains")
+	if isNamed(" would lose values") || !isNamed(" runs Telegraf") { // such a file does not say for which release it was made
+		s.T.Error("the doctor must name only the release of a collector that its file sustains")
 	}
 	f.run(1000, 15*time.Second)
 	f.awaitAll()
-	if !isNamed() {
+	if !isNamed(" would lose values") {
 		s.T.Error("the doctor does not name the collector")
 	}
 
@@ -298,7 +298,7 @@ func (s site) checkRenewal() {
 	renewed.sent = f.sent
 	renewed.run(1000, 70*time.Second)
 	renewed.awaitAll()
-	if isNamed() {
+	if isNamed("") {
 		s.T.Error("the doctor still names the collector")
 	}
 }
