@@ -35,7 +35,7 @@ type sealedSite struct {
 
 func newSealedSite(t *testing.T) *sealedSite {
 	h, c := testhost.Single(t)
-	programs.Query(t, c, "CREATE DATABASE plant VGROUPS 1 KEEP 36500")
+	programs.Query(t, c, "CREATE DATABASE plant VGROUPS 1 KEEP 36500 CHANGES 0") // the tests edit the only vgroup
 	programs.Query(t, c, "CREATE TABLE plant.batches (ts TIMESTAMP, result VARCHAR(8))")
 	for day := 1; day <= 3; day++ {
 		programs.Query(t, c, fmt.Sprintf("INSERT INTO plant.batches VALUES ('2026-01-0%dT12:00:00Z', 'FAIL')", day))

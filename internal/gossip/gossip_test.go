@@ -239,6 +239,10 @@ func TestGarbageTrafficIsBounded(t *testing.T) {
 			_, _ = c.Write(junk) // it may have been closed already
 		}
 	}
+	// The goroutine of an evicted stream ends only once it is scheduled. The wait is too short for an idle stream to time out.
+	for end := time.Now().Add(2 * time.Second); runtime.NumGoroutine() > before+2*maxStreams && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond)
+	}
 	if now := runtime.NumGoroutine(); now > before+2*maxStreams {
 		t.Errorf("%d goroutines more, want at most one for each of %d streams", now-before, maxStreams)
 	}

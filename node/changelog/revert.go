@@ -212,7 +212,10 @@ func (r *reversion) load(ctx context.Context, source string) ([]*history, error)
 				histories[at] = &history{place: at}
 			}
 
-			next := step{at: row[3].Int, Old: loggedFrom(row[4], row[5]), New: loggedFrom(row[6], row[7]), Kept: kept, IsRevert: row[8].Int != 0}
+			next := step{
+				at: row[3].Int, Old: loggedFrom(row[4], row[5]), New: loggedFrom(row[6], row[7]),
+				Kept: kept, IsRevert: row[8].Int != 0,
+			}
 			histories[at].Steps = append(histories[at].Steps, next)
 			bytes, first = bytes+next.bytes(), min(first, next.at)
 			if bytes > maxLoadedBytes {
