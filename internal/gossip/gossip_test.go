@@ -240,7 +240,7 @@ func TestGarbageTrafficIsBounded(t *testing.T) {
 		}
 	}
 	// The goroutine of an evicted stream ends only once it is scheduled. The wait is too short for an idle stream to time out.
-	for end := time.Now().Add(2 * time.Second); runtime.NumGoroutine() > before+2*maxStreams && time.Now().Before(end); {
+	for end := time.Now().Add(streamTimeout / 2); runtime.NumGoroutine() > before+2*maxStreams && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 	}
 	if now := runtime.NumGoroutine(); now > before+2*maxStreams {

@@ -101,6 +101,7 @@ func (cl *cluster) checkRowCount(list map[uint32]replica) error {
 			rows += x.Rows
 		case registerDatabase: // checked through its history instead
 		case flowDatabase: // its rows expire; see spaceScenario
+		case "change_log": // it has the replaced values of the registers
 		default:
 			if cl.load.mayBeCreatedLate(x.Database) {
 				fmt.Printf("database %s was created after its drop by an abandoned request; dropping it again\n", x.Database)
