@@ -44,7 +44,7 @@ func (m *importer) beginChanges(ctx context.Context) (err error) {
 
 	m.changes = changeReport{account: rows.Text(0, 0), began: now, local: time.Now()}
 	m.changes.Values = m.out.Changed
-	m.changes.Incomplete = m.out.Offset > 0 // the checkpoint lacks the last batch of the earlier run
+	m.changes.Incomplete = m.out.Offset > 0 // a checkpoint does not count the batch that was in flight
 	m.out.Began = cmp.Or(m.out.Began, now)
 	return nil
 }
