@@ -25,7 +25,7 @@ const (
 	Fifth   Level = 5 // among others, alarms on values, and the stored names of the cluster
 	Sixth   Level = 6 // everything in release 0.7.0
 	Seventh Level = 7 // everything in release 0.8.0
-	Eighth  Level = 8 // everything that the next release adds
+	Eighth  Level = 8 // everything in release 0.9.0
 )
 
 // Newest is the highest level that this program supports.
