@@ -228,8 +228,8 @@ func partnerIsStale(cl *cluster) {
 	cl.load.interval = 100 * ms
 	cl.run(announceDelay + lastSeenInterval + sec)
 	f.kill()
+	cl.run(sec) // until it no longer counts as responsive
 	f.restore(b)
-	cl.run(sec)
 
 	cl.crash(l)
 	f.start()
