@@ -166,6 +166,10 @@ func (h *handler) checkReplicate(ctx context.Context, s access.Session, database
 		}
 		return err
 	}
+	if h.host.View().IsChangeLog(database) {
+		return fmt.Errorf("database %s is the change log of the sink, which takes no rows from a pipe: "+
+			"run ALTER DATABASE %[1]s REPLICATE 0 at the source", database)
+	}
 	if db, ok := h.host.View().Database(database); ok && db.NoReplicate {
 		return fmt.Errorf("database %s has REPLICATE 0 at the sink. "+
 			"To keep the two databases separate, also set REPLICATE 0 on the source's; "+

@@ -98,7 +98,7 @@ func TestUnavailableLogStopsOnlyPeople(t *testing.T) {
 		}
 		programs.AwaitSeen(t, "the alarm", func() (bool, string) {
 			alarms := fmt.Sprint(p.Query("SHOW ALARMS").Data)
-			return strings.Contains(alarms, "2 stored values were replaced without a record"), alarms
+			return strings.Contains(alarms, "2 stored values were replaced without a record") && strings.Contains(alarms, "in d.t,"), alarms
 		})
 
 		p.Hosts[1].Start()
@@ -151,6 +151,37 @@ func TestDatabaseOfAUserKeepsItsName(t *testing.T) {
 		p.CheckCells("SELECT v, revert, changes FROM change_log.d", "3 NULL NULL")
 		p.CheckCells("SELECT old_value FROM change_log_.change_log ORDER BY ts", "1 2")
 		p.CheckCells("REVERT d.t WHERE true", "1")
+	})
+}
+
+// The log takes the name while the user's database is in the trash, and the other way round.
+func TestUndropMergesNoDatabaseWithTheLog(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		p := startPlant(t)
+		const create = "CREATE DATABASE change_log PRECISION 'ns' KEEP 90d"
+		p.run(create, "CREATE TABLE change_log.notes (ts TIMESTAMP, v INT)", "DROP DATABASE change_log")
+		p.overwrite("d.t")
+		testhost.CheckRejected(t, p.Client, "UNDROP DATABASE change_log", errcode.DatabaseExists, "only one of the two")
+		p.run("UNDROP DATABASE change_log AS change_log_old", "INSERT INTO change_log_old.notes VALUES (NOW, 1)")
+
+		p.run("DROP DATABASE change_log", create)
+		testhost.CheckRejected(t, p.Client, "UNDROP DATABASE change_log", errcode.DatabaseExists, "only one of the two")
+	})
+}
+
+func TestNoPipeCarriesTheLog(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		a, b := testsite.StartTwo(t)
+		b.Run(t, "CREATE DATABASE change_log PRECISION 'ns' DISK_PERCENT 5")
+		b.Show(t, "SELECT name FROM information_schema.ins_databases WHERE name = 'change_log' AND replicate = 0").Want(t, 1)
+		testhost.CheckRejected(t, b.Client, "ALTER DATABASE change_log REPLICATE 1", errcode.DatabaseOpt, "no pipe carries")
+
+		a.Run(t, "CREATE DATABASE change_log PRECISION 'ns'", "CREATE TABLE change_log.notes (ts TIMESTAMP, v INT)",
+			"CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+		programs.AwaitSeen(t, "the refusal", func() (bool, string) {
+			pipes := fmt.Sprint(programs.Query(t, a.Client, "SHOW PIPES").Data)
+			return strings.Contains(pipes, "is the change log of the sink"), pipes
+		})
 	})
 }
 
