@@ -141,8 +141,9 @@ func printRelated(c *cli.Context, added notify.Target, earlier []notify.Target) 
 		switch {
 		case t.Name() == added.Name() && describe(t) != describe(added):
 			fmt.Fprintf(c.App.Writer, "Replaced %s, which was: %s\n", t.Name(), describe(t))
-		case t.Name() != added.Name() && t.HasAddressOf(added):
-			fmt.Fprintf(c.App.Writer, "This address also has %s: %s. To end that, run %s alerts remove %[1]s\n",
+		case t.Name() != added.Name() && t.HasAddressOf(added) && t.Rule.IsReport() == added.Rule.IsReport():
+			fmt.Fprintf(c.App.Writer,
+				"This address also has %s: %s. Only if it no longer needs those messages, run %s alerts remove %[1]s\n",
 				t.Name(), describe(t), c.App.Name)
 		}
 	}

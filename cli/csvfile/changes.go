@@ -81,6 +81,6 @@ func (m *importer) describeChanges(hasFailed bool) string {
 	}
 	return fmt.Sprintf("%s To put them back, run:\n"+
 		"  REVERT %s WHERE account = %s AND ts BETWEEN %d AND %d;\n"+
-		"That undoes all changes of this account in that period, but removes no added rows. It needs WRITE, and READ on %s.\n",
-		summary, target, quoteText(c.account), first, last, sql.TableName{Database: "change_log", Name: m.Table.Database})
+		"That undoes all changes of this account in that period, but removes no added rows. It needs WRITE, and READ on the change log.\n",
+		summary, target, quoteText(c.account), first, last)
 }

@@ -67,6 +67,8 @@ func (p *parser) create() Statement {
 		return p.createView(false)
 	case p.accept("or", "replace", "view"):
 		return p.createView(true)
+	case p.accept("or", "replace", "stream"):
+		p.fail(UnsupportedUse("CREATE OR REPLACE STREAM", "see tnode help data/rollups#change-a-stream"))
 	}
 
 	p.unsupported("CREATE ", unsupportedCreate)

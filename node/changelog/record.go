@@ -215,7 +215,11 @@ func (r *recording) checkLeader(ctx context.Context) error {
 }
 
 func (r *recording) describe(cause error) string {
-	return fmt.Sprintf("the last by %s in %s: %v", r.account, r.db.Name, cause)
+	where := sql.TableName{Database: r.db.Name, Name: r.table}.String()
+	if r.table == "" {
+		where = r.db.Name
+	}
+	return fmt.Sprintf("the last by %s in %s, when %v", r.account, where, cause)
 }
 
 // store writes records, and creates the log if necessary. caller is the context of the write that they belong to.
@@ -333,12 +337,16 @@ func (s *Service) unrecordedFindings(host string) []alarm.Finding {
 	}
 
 	count := fmt.Sprintf("%d stored values were", st.unrecorded)
-	if st.unrecorded == 0 { // the rows could not be read
+	switch st.unrecorded {
+	case 0: // the rows could not be read
 		count = "stored values may have been"
+	case 1:
+		count = "1 stored value was"
 	}
 	return []alarm.Finding{{
 		Code: alarm.ChangesUnrecorded, Object: host,
 		Description: count + " replaced without a record, so that collectors and pipes could continue; " + st.lastCause,
-		Action:      "remove the cause; only a backup has the old values; the alarm ends an hour after the last such change",
+		Action:      "if tnode status still shows a fault, repair that; only a backup has the old values; " +
+			"the alarm ends an hour after the last such change",
 	}}
 }

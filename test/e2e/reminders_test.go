@@ -151,7 +151,7 @@ func TestRulesOfTargets(t *testing.T) {
 	const unrouted = "no target gets these alarms on values at once: "
 	run(0, "alerts add:  --alarms cold_* --alarms pump --repeat 168h URL", unrouted+"tank_full Added", "no alarm matches pump")
 	added := run(0, "alerts add:  --alarms cold_*,pump --repeat 30m URL", "which was:", "repeat 7 d")
-	run(0, "alerts add:  --after 15m URL", "This address also has", "repeat 30 min). To end that")
+	run(0, "alerts add:  --after 15m URL", "This address also has", "repeat 30 min). Only if it no longer needs")
 	run(0, "alerts add:  --report plant.daily --at 6:15 --delimiter ; URL")
 	list := run(0, "alerts list", "(alarms cold_*,pump; repeat 30 min)", "(after 15 min)", "(report plant.daily at 06:15; delimiter ';')")
 	expect.Equal(t, strings.Count(list, "\n"), 3, list)
