@@ -36,10 +36,14 @@ func (h Host) checkCollectors(ctx context.Context, s *client.Status) (list []Fin
 				"collector %s at %s would lose values while a host is dead: it sends %s rows a second, %d%% of what its file then sustains",
 				cell("user_name"), cell("address"), cell("rows_per_second"), percent))
 		case (cell("state") == "active" || cell("state") == "failing") && telegraf.NeedsRenewal(cell("telegraf"), cell("mqtt_for")):
-			list = append(list, warning("collector", renew,
-				"collector %s at %s runs Telegraf %s with a file for another release: "+
+			f := warning("collector", renew,
+				"collector %s at %s runs Telegraf %s with a file for another release of Telegraf: "+
 					"if it reads MQTT, it may store retained messages again",
-				cell("user_name"), cell("address"), cell("telegraf")))
+				cell("user_name"), cell("address"), cell("telegraf"))
+			if cell("mqtt_for") == "" { // an older file does not say whether it reads MQTT
+				f.Level = Todo
+			}
+			list = append(list, f)
 		}
 	}
 	return list

@@ -115,6 +115,8 @@ type Host struct {
 	SiteLinks func(context.Context) ([]client.SiteLink, error)
 	// Query runs a statement. It is called only if the cluster is fully available.
 	Query func(ctx context.Context, statement string) (*client.Rows, error)
+	// CheckDefinitions tries alarms, streams and views on recent rows. It is called under the same condition.
+	CheckDefinitions func(context.Context) []Finding
 }
 
 // Examine runs all checks of a data host.
@@ -129,7 +131,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else {
 		service = slices.Concat(clusterFindings(s), h.checkAlarmRules(ctx, s), h.checkCollectors(ctx, s), checklistFindings(s.Checklist))
 		if s.Service == "full" {
-			service = append(service, h.checkFutureLimit(ctx)...)
+			service = slices.Concat(service, h.checkFutureLimit(ctx), h.CheckDefinitions(ctx))
 		}
 		if len(s.Sites) > 1 {
 			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)

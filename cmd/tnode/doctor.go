@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/cli/doctor"
+	"github.com/tarbitrator/tarbitrator/cli/doctor/definitions"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -63,6 +64,8 @@ func doctorCommand() *cli.Command {
 				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
 				SiteLinks: func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
 				Query:     func(ctx context.Context, statement string) (*client.Rows, error) { return local.Query(ctx, statement) },
+
+				CheckDefinitions: func(ctx context.Context) []doctor.Finding { return definitions.Check(ctx, local) },
 			}.Examine(c.Context)
 
 			if identityErr != nil && !errors.Is(identityErr, fs.ErrNotExist) {
