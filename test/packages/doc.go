@@ -1,5 +1,6 @@
 // Package packages installs the packages on three machines with systemd by following
-// docs/getting-started/install.md, and then tests crashes, reboots, blackouts, a night with many faults, upgrades and removal.
+// docs/getting-started/install.md, and then tests crashes, reboots, blackouts, a night and a shift with many faults,
+// upgrades and removal.
 // It runs the playbook in examples/ansible, and starts the services on hardened machines.
 // It also checks the contents of all artifacts, and runs the images under Podman and the 32-bit arbitrators under qemu.
 //

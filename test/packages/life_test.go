@@ -137,7 +137,14 @@ func (b *machines) trusted() *tls.Config {
 // clients returns a client for both data hosts. trusted is nil for a cluster without TLS.
 func (b *machines) clients(trusted *tls.Config) *client.Client {
 	b.t.Helper()
+	return b.clientsOf("root", trusted)
+}
+
+// clientsOf is like clients, for another account with root's password.
+func (b *machines) clientsOf(account string, trusted *tls.Config) *client.Client {
+	b.t.Helper()
 	config := client.DefaultConfig()
+	config.User = account
 	config.EndPoints = []string{endPoint(rig.A), endPoint(rig.B)}
 	config.Password, config.TLS, config.Dial = rig.Password, trusted, b.dial
 	c, err := client.New(config)

@@ -1,7 +1,6 @@
 package packages
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"regexp"
 	"slices"
@@ -38,7 +37,7 @@ func TestBadNight(t *testing.T) {
 
 	// A host announces its last write every 5 s. If the arbitrator heard of one that is then forgotten, it would refuse that host (R42).
 	liar := s.master(s.client)
-	honest := dataHosts[1-slices.Index(dataHosts, liar)]
+	honest := otherHost(liar)
 	s.must(s.Cut(rig.Arbitrator))
 	time.Sleep(2 * forgottenTime)
 
@@ -105,40 +104,4 @@ func (s *site) checkMailsOfTheNight() {
 		expect.Equal(s.t, strings.Count(subjects, want), 1, want)
 	}
 	expect.Equal(s.t, strings.Count(subjects, "cleared: NO_MASTER"), strings.Count(subjects, "raised: NO_MASTER"), subjects)
-}
-
-// A tank is a sensor on the arbitrator's machine. It sends a numbered reading to Telegraf every second.
-type tank struct{ *site }
-
-const tankSensor = `echo 50 >/run/level
-systemd-run --unit=tank bash -c 'for ((n = 1; ; n++)); do
-	echo "tanks,tank=north level=$$(</run/level),n=$${n}i" >/dev/tcp/127.0.0.1/8094 && echo $$n >/run/sent || exit; sleep 1
-done'`
-
-func (s *site) startTank() tank {
-	const w = rig.Arbitrator
-	s.sh(w, writeFile("/etc/telegraf/telegraf.d/tank.conf", "[[inputs.socket_listener]]\nservice_address = 'tcp://127.0.0.1:8094'"))
-	s.sh(w, "systemctl restart telegraf")
-	s.awaitOutput(w, ": >/dev/tcp/127.0.0.1/8094 && echo open", "open")
-	s.sh(w, tankSensor)
-	s.awaitOutput(rig.A, "tnode sql -s 'SELECT tank FROM plant.tanks LIMIT 1'", "north")
-	return tank{s}
-}
-
-// fill keeps the tank at a level for some time.
-func (k tank) fill(level int, d time.Duration) {
-	k.sh(rig.Arbitrator, fmt.Sprintf("echo %d >/run/next; mv /run/next /run/level", level))
-	time.Sleep(d)
-}
-
-// awaitAllReadings waits until the site has every reading up to the present one.
-func (k tank) awaitAllReadings() {
-	k.sh(rig.Arbitrator, "systemctl is-active tank")
-	var sent string
-	k.wait("the number of the last reading", func() bool {
-		sent = strings.TrimSpace(k.sh(rig.Arbitrator, "cat /run/sent")) // empty while the sensor writes it
-		return sent != ""
-	})
-	count := `tnode sql -s "SELECT CONCAT('rows=', CAST(COUNT(*) AS VARCHAR(9)), '.') FROM plant.tanks WHERE n <= ` + sent + `"`
-	k.awaitOutput(rig.A, count, "rows="+sent+".")
 }

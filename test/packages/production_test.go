@@ -185,7 +185,7 @@ begin acl
 recipient:
   accept authenticated = *
          encrypted = *
-         recipients = ops@example.com
+         domains = example.com
 begin routers
 all:
   driver = accept

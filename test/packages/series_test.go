@@ -1,6 +1,8 @@
 package packages
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"os"
@@ -80,12 +82,24 @@ func (b *machines) fillSeries() [2][]string {
 		for i, night := range nights[:len(nights)-1] {
 			m := b.manifest(night)
 			m.Taken = m.Taken.AddDate(0, 0, i+1-len(nights))
-			data, err := m.Append(nil)
-			b.must(err)
-			b.must(os.WriteFile(b.manifestFile(night), data, 0o600))
+			b.rewriteManifest(night, m)
 		}
 	}
 	return both
+}
+
+// rewriteManifest replaces a manifest, and its MAC. Without the host's MAC, the next backup would report the change as damage.
+func (b *machines) rewriteManifest(path string, m backup.Manifest) {
+	data, err := m.Append(nil)
+	b.must(err)
+	response, err := b.clients(b.trusted()).Get(b.t.Context(), fmt.Sprintf("/api/v1/backup?manifest=%x", sha256.Sum256(data)))
+	b.must(err)
+	defer response.Close()
+	var plan struct{ Rebuild backup.Rebuild }
+	b.must(json.NewDecoder(response).Decode(&plan))
+
+	b.must(os.WriteFile(b.manifestFile(path), data, 0o600))
+	b.must(os.WriteFile(b.manifestFile(path)+".mac", plan.Rebuild.MAC, 0o600))
 }
 
 func (b *machines) manifestFile(path string) string { return filepath.Join(b.share(), path, "whole") }

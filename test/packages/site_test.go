@@ -41,6 +41,8 @@ const (
 
 var dataHosts = []string{rig.A, rig.B}
 
+func otherHost(name string) string { return dataHosts[1-slices.Index(dataHosts, name)] }
+
 // newSite installs the packages that "make blackouts" has built.
 func newSite(t *testing.T) *site {
 	t.Parallel() // only with SITES above 1 does another site run beside this one
