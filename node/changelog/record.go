@@ -346,7 +346,7 @@ func (s *Service) unrecordedFindings(host string) []alarm.Finding {
 	return []alarm.Finding{{
 		Code: alarm.ChangesUnrecorded, Object: host,
 		Description: count + " replaced without a record, so that collectors and pipes could continue; " + st.lastCause,
-		Action:      "if tnode status still shows a fault, repair that; only a backup has the old values; " +
+		Action: "if tnode status still shows a fault, repair that; only a backup has the old values; " +
 			"the alarm ends an hour after the last such change",
 	}}
 }
