@@ -296,14 +296,19 @@ func (s *changeSearch) compareRows(ctx context.Context, st *state, skipDamage bo
 				continue
 			}
 		}
-		if err := s.compareBlocks(ctx, comparer, c); err != nil {
+		if err := s.compareBlocks(ctx, st, comparer, c); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *changeSearch) compareBlocks(ctx context.Context, comparer *scan.Comparer, c *claim) error {
+// maxOverlaps is the number of versions of a row that a write compares before it merges them. Otherwise each write of a
+// device with a stuck clock would read all its earlier ones.
+const maxOverlaps = 8
+
+func (s *changeSearch) compareBlocks(ctx context.Context, st *state, comparer *scan.Comparer, c *claim) error {
+	overlaps := 0
 	found := func(m scan.Match) error { return s.addMatch(c.table, m) }
 	d := unpack.Checked(s.body[c.offset:])
 	for range c.blocks {
@@ -311,8 +316,22 @@ func (s *changeSearch) compareBlocks(ctx context.Context, comparer *scan.Compare
 		if err := comparer.Compare(ctx, w, found); err != nil {
 			return err
 		}
+		overlaps = max(overlaps, comparer.Overlaps())
 	}
-	return nil
+	if overlaps < maxOverlaps {
+		return nil
+	}
+
+	// The comparer's view may be newer than the table's schema, and a merge would then omit the new columns.
+	q := scan.Query{Name: c.table.Name, Tables: []*catalog.Table{c.table}, Range: block.Range{From: c.first, To: c.last + 1}}
+	in, err := st.OpenQuery(&q)
+	if errors.Is(err, fault.ErrNoTable) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer in.View.Close()
+	return in.MergeHead()
 }
 
 // addMatch reports what is lost where a sent value meets a stored one.

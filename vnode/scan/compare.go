@@ -39,6 +39,9 @@ func (c *Comparer) Newest(t *catalog.Table, from int64) (int64, error) {
 	}
 }
 
+// Overlaps returns the number of stored blocks that the last Compare has had to merge with others.
+func (c *Comparer) Overlaps() int { return c.stored.overlaps }
+
 // A Match is a stored value and the value of a write in the same row and column. Either may be NULL.
 type Match struct {
 	Time         int64

@@ -1,6 +1,7 @@
 package scan_test
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 type cell struct {
@@ -101,5 +103,60 @@ func TestPaddingDoesNotMultiply(t *testing.T) {
 	}
 	if got := cellsOf(t, v); !maps.Equal(got, want) {
 		t.Errorf("the %d values differ from the %d of the model", len(got), len(want))
+	}
+}
+
+// countingLog is a vnode.ChangeLog that counts the changes.
+type countingLog struct{ changes int }
+
+func (*countingLog) Covers() func(table, stable string) bool {
+	return func(string, string) bool { return true }
+}
+
+func (l *countingLog) Record(_ context.Context, _ bool, find func(add func(vnode.Change) error) error) error {
+	return find(func(vnode.Change) error { l.changes++; return nil })
+}
+
+// Each write is compared with all blocks that have its row. Their number must not grow with the writes of a stuck clock.
+func TestRewrittenRowKeepsFewBlocks(t *testing.T) {
+	const writes, maxBlocks = 60, 10
+	for _, width := range []int{1, 200, 2000} { // the widest rows bypass the tail
+		log := &countingLog{}
+		v, _ := replica.Leader(t, vnode.Config{ChangeLog: log})
+		columns := vtest.WidestColumns()[1:]
+		vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns...)})
+
+		for i := range writes {
+			rows := col.NewRows(columns[i:][:width], 0)
+			rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli())
+			for j := range rows.Columns {
+				rows.Columns[j].AppendInt(int64(i)<<40 + int64(j))
+			}
+			vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}})
+
+			if n := countBlocks(t, v); n > maxBlocks {
+				t.Fatalf("%d columns: %d blocks after %d writes, want at most %d", width, n, i+1, maxBlocks)
+			}
+		}
+		if want := (writes - 1) * (width - 1); log.changes != want {
+			t.Errorf("%d columns: got %d changes, want %d", width, log.changes, want)
+		}
+	}
+}
+
+// countBlocks returns the number of blocks of the table t.
+func countBlocks(t *testing.T, v *vnode.Vnode) (n int) {
+	view := vtest.LiveView(t, v).OpenAll()
+	defer view.Close()
+	r := view.Reader()
+	defer r.Close()
+
+	r.Begin(store.Series(v.Table("t").ID), store.AllTime)
+	for ; ; n++ {
+		b, err := r.Next()
+		vtest.Must(t, err)
+		if b == nil {
+			return n
+		}
 	}
 }

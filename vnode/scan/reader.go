@@ -67,6 +67,7 @@ type Reader struct {
 	waiting      []*mergedBlock   // by first timestamp
 	waitingBytes int64            // their memory
 	merged       bool             // some block of this read was not returned whole
+	overlaps     int              // the blocks of this read that have overlapped an earlier one
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -202,7 +203,7 @@ func (r *Reader) openIterators(t *catalog.Table, first, last int64) {
 // start releases the blocks of the previous read, and positions the iterators at the start of span.
 func (r *Reader) start(span block.Range) (err error) {
 	r.releaseAll()
-	r.span, r.merged = span, false
+	r.span, r.merged, r.overlaps = span, false, 0
 	for i := range r.iterators {
 		it := &r.iterators[i]
 		it.source.Begin(it.series, span)
@@ -334,6 +335,7 @@ func (r *Reader) activate(c *Cursor) error {
 	if len(r.active) > 0 {
 		store.NoteOverlap(&c.Block, &r.active[0].Block)
 		r.hold(c)
+		r.overlaps++
 	}
 	c.nextRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
 	c.endRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)

@@ -173,15 +173,11 @@ func (s *Scanner) skipLastRows() error {
 // maxCompactedColumns bounds the work and memory of compacting a tail, which decodes all columns.
 const maxCompactedColumns = 64
 
-// read passes the runs of the current table in span to take. It first combines the short blocks that
-// recent inserts have left in that range, and the unflushed blocks that overlap.
+// read passes the runs of the current table in span to take. It first combines the unflushed blocks.
 func (s *Scanner) read(ctx context.Context, span block.Range, take func(RowRun) error) error {
 	if len(s.reader.schema.Live()) <= maxCompactedColumns {
 		for _, it := range s.reader.iterators {
-			if err := s.reader.view.MergeHead(it.series, s.packTail); err != nil {
-				return err
-			}
-			if err := s.reader.view.CompactTail(it.series, span, s.packTail); err != nil {
+			if err := mergeHead(s.reader.view, it.series, span, s.packTail); err != nil {
 				return err
 			}
 		}

@@ -59,6 +59,29 @@ func (s *Snapshot) reader() *Reader {
 	return rows
 }
 
+// MergeHead combines the unflushed blocks of the snapshot's tables, as a scan does, so that later reads find fewer.
+func (s *Snapshot) MergeHead() error {
+	var p Packer
+	pack := func(r *store.Reader, series store.Series, emit func(*store.Block) error) error {
+		return p.PackAll(r, series, s.Schema, s.MaxBlockSpan, emit)
+	}
+	present := slices.DeleteFunc(slices.Clone(s.Tables), func(t *catalog.Table) bool { return t == nil })
+	for _, series := range catalog.SeriesOf(s.View.Records, present) {
+		if err := mergeHead(s.View, series, s.Span, pack); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mergeHead combines the short blocks that recent inserts have left in span, and the unflushed blocks that overlap.
+func mergeHead(view *store.View, series store.Series, span block.Range, pack store.Packer) error {
+	if err := view.MergeHead(series, pack); err != nil {
+		return err
+	}
+	return view.CompactTail(series, span, pack)
+}
+
 // FirstBatch returns the first batch of rows of the snapshot's only table, and whether more may follow.
 // It ignores Columns, and returns all those that copyLayout requires.
 func (s *Snapshot) FirstBatch(ctx context.Context) (rows *col.Rows, more bool, err error) {
