@@ -138,8 +138,7 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 		if !entry.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
 			entry.clearedAt, entry.due, entry.backoff = time.Time{}, time.Time{}, 0
 		}
-		entry.Title = a.Title
-		if !entry.notified {
+		if !entry.notified { // the end of an alarm repeats the title that was sent
 			entry.Alarm = a
 		}
 	}

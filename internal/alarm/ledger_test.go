@@ -125,3 +125,20 @@ func TestNextMasterDoesNotNotifyAgain(t *testing.T) {
 	want(t, b.advance(1, off), "")
 	want(t, b.advance(20, off), "false DISK_FULL dnode 1")
 }
+
+// A host that returns may look cut off for a moment. The end of its alarm must not name that as the cause.
+func TestClearedAlarmKeepsItsTitle(t *testing.T) {
+	var l Ledger
+	now := time.Unix(1_800_000_000, 0)
+	offline := func(title string) []Alarm {
+		return []Alarm{{Finding: Finding{Code: HostOffline, Object: "dnode 1", Title: title}, Level: Warning}}
+	}
+	l.Done(l.Next(now, offline("dnode 1 unexpectedly")))
+	l.Next(now, offline("dnode 1 behind a cut link"))
+	l.Next(now, nil)
+
+	got := l.Next(now.Add(time.Hour), nil)
+	if len(got) != 1 || got[0].Raised || got[0].Title != "dnode 1 unexpectedly" {
+		t.Errorf("got %+v, want the end of the alarm that was sent", got)
+	}
+}
