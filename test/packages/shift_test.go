@@ -107,7 +107,7 @@ type fault struct {
 func (s *shift) faults() []fault {
 	master := func() string { return s.master(s.client) }
 	standby := func() string { return otherHost(master()) }
-	const offline, offlineMails = "raised: HOST_OFFLINE DNODE", "(raised|cleared): HOST_OFFLINE DNODE"
+	const offline, offlineMails = "raised: HOST_OFFLINE DNODE", `(raised|cleared): HOST_OFFLINE DNODE \S+ unexpectedly`
 	return []fault{
 		{
 			name: "a power cut", victim: master, begin: s.crash, end: s.startWithShare,
@@ -123,9 +123,22 @@ func (s *shift) faults() []fault {
 			first: offline, mails: offlineMails + "|(raised|cleared): (ALERT_FAILS|CUT_OFF) DNODE|test: alerts from DNODE are delivered again",
 		},
 		{
-			name: "a freeze", victim: master, begin: s.signal("STOP"), end: s.signal("CONT"),
-			first: offline, mails: offlineMails + "|(raised|cleared): JOB_PARKED", // systemd's watchdog ends the process with a crash
+			name: "a freeze", victim: master, begin: s.signal("STOP"), end: s.resumeJobs,
+			first: offline, mails: offlineMails + "|(raised|cleared): JOB_PARKED",
 		},
+	}
+}
+
+// resumeJobs follows the advice of the mails about the stream and the pipe. systemd's watchdog ends a frozen host with a crash,
+// and its jobs then wait twice as long after each one.
+func (s *shift) resumeJobs(string) {
+	s.awaitMail("raised: JOB_PARKED")
+	jobs := must(s.t, s.client, "SHOW TRANSACTIONS")
+	for row := range jobs.Data {
+		_, err := s.client.Exec(s.t.Context(), "RESUME TRANSACTION "+jobs.Text(row, 0))
+		if err != nil && !strings.Contains(err.Error(), "is not parked") { // it may have resumed by itself
+			s.t.Fatal(err)
+		}
 	}
 }
 
