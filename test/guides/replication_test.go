@@ -140,7 +140,8 @@ func (g twins) conflict(t *testing.T) {
 	a.Boot(t)
 
 	// A reader copies the task from the status. The super table is held back in each vgroup.
-	const refusal = "note=.*level INT.*level DOUBLE.*RENAME it on one side.*SKIP PIPE.*"
+	// In the seconds before that, the task can have another name.
+	const refusal = "note=.*level INT.*level DOUBLE.*RENAME it on one side.*held back.*SKIP PIPE.*"
 	task := a.AwaitRows(t, testsite.ShowStreams, refusal).Cell("task")
 	machine, skip := g.next(t, "Skip an entry")
 	machine.Run(t, strings.Replace(skip, "2-938", task, 1), "SKIPPED")
