@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
@@ -102,9 +103,16 @@ func (n *Network) Install(init string) *Site {
 		}
 	}
 
+	booted := time.Now()
 	s.createCluster(t)
+	if len(n.rigs) > 1 { // the programs of the earlier sites must know the new names
+		time.Sleep(hostsCacheTime - time.Since(booted))
+	}
 	return s
 }
+
+// hostsCacheTime is how long Go's resolver uses the hosts file without reading it again.
+const hostsCacheTime = 5 * time.Second
 
 // StartArbitrator boots the machine of the arbitrator, and starts its service.
 func (s *Site) StartArbitrator(name string) {
