@@ -88,6 +88,16 @@ var operators = []string{
 
 // OfFunction returns statements that each have n calls of f.
 func OfFunction(f *expr.Function, n int) (statements []string) {
+	if f.Name == sql.Held { // it is valid only within other functions, and in some clauses
+		means := list(n, ", ", func(i int) string { return fmt.Sprintf("HELD_AVG(HELD(flow, %ds) * depth, 1h)", 1+i) })
+		above := list(n, " OR ", func(i int) string { return fmt.Sprintf("HELD(flow, %ds) > %[1]d", 1+i) })
+		return []string{
+			"SELECT " + means + " FROM p1 INTERVAL(4s)",
+			"SELECT _wstart FROM pumps PARTITION BY tbname STATE_WINDOW(HELD(mark, 1h))",
+			"SELECT _wstart FROM p1 STATE_WINDOW(" + above + ")",
+		}
+	}
+
 	for _, call := range callsOf(f) {
 		statements = append(statements, inEachPlace(call, f.Kind, n)...)
 	}
