@@ -138,6 +138,7 @@ func TestRecord(t *testing.T) {
 	record(t, f, level5Commands(t))
 	record(t, f, level6Commands(t))
 	record(t, f, level7Commands(t))
+	record(t, f, level8Commands(t))
 }
 
 // level4Commands returns the log of a rebuilt pair, in which the commands and fields of feature level 4 take effect.
@@ -258,6 +259,71 @@ func level7Commands(t *testing.T) []command.Envelope {
 			w.commit(command.DropDatabase{Name: scratch, Grace: meta.Grace{Dropped: t0.UnixMilli(), Until: t0.Add(24 * time.Hour).UnixMilli()}})
 		}
 	}
+	return w.commands
+}
+
+// level8Commands returns the log of a pair that does the same before and after it rises to feature level 8. The new
+// commands and fields of that level then take effect.
+func level8Commands(t *testing.T) []command.Envelope {
+	w := newChaos(t, 0)
+	bootstrap := w.commands[0].Command.(command.BootstrapCluster)
+	bootstrap.Level = level.Seventh
+	w.commands[0].Command = bootstrap
+	w.v.Level = level.Seventh
+	w.join()
+
+	options := meta.DefaultOptions()
+	options.Replica = 2
+	options.Vgroups = 1
+	create := func(c command.CreateDatabase) {
+		c.Hosts = [][]id.Host{{1, 2}}
+		mustCommit(t, w, c)
+		w.settle(nil)
+	}
+	for _, name := range []string{"before", "after"} {
+		if name == "after" {
+			mustCommit(t, w, command.SetLevel{Level: level.Eighth})
+		}
+
+		create(command.CreateDatabase{Name: name, Options: options})
+		sink := command.PipeChange{All: true, Hosts: []string{name + ":6041"}, User: "u", Password: "p", Merge: new(true), Users: new(true)}
+		mustCommit(t, w, command.CreatePipe{Name: name, Change: sink})
+		create(command.CreateDatabase{Name: name + "_later", Options: options})
+		mustCommit(t, w, command.AlterPipe{Name: name, Change: command.PipeChange{Merge: new(true), MergeUsers: name == "after"}})
+
+		hash := w.v.Users[0].Hash
+		mustCommit(t, w, command.CreateUser{Name: name, Hash: hash, Account: command.Account{CreateDB: new(true)}})
+		mustCommit(t, w, command.AlterUser{Name: name, Account: command.Account{CreateDB: new(false)}})
+		mustCommit(t, w, command.DropUser{Name: name})
+	}
+
+	mustCommit(t, w, command.CreateUser{Name: "watch", Hash: w.v.Users[0].Hash})
+	ack := meta.Grant{Database: "after", Ack: true}
+	mustCommit(t, w, command.GrantRights{User: "watch", Grant: ack})
+	mustCommit(t, w, command.GrantRights{User: "watch", Grant: meta.Grant{Read: true, Write: true}})
+	w.commit(command.RevokeRights{User: "watch", Grant: ack}) // the refusal is recorded too
+
+	logOptions := options
+	logOptions.Precision = "ns"
+	create(command.CreateDatabase{Name: "change_log", Options: logOptions, Changes: sql.ChangeOptions{DiskPercent: sql.DefaultDiskPercent}})
+	create(command.CreateDatabase{Name: "piped", Options: options, Sources: []id.Cluster{9}})
+	mustCommit(t, w, command.SetDiskPercent{Database: "change_log", Percent: 10})
+	mustCommit(t, w, command.SetChanges{Database: "after", Table: "forecast"})
+	mustCommit(t, w, command.SetChanges{Database: "before"})
+	mustCommit(t, w, command.NoteMerge{Database: "after"})
+
+	// The records of a renamed database are erased under both names.
+	grace := meta.Grace{Dropped: t0.UnixMilli(), Until: t0.Add(24 * time.Hour).UnixMilli()}
+	mustCommit(t, w, command.DropDatabase{Name: "piped", Grace: grace})
+	mustCommit(t, w, command.UndropDatabase{Name: "piped", Dropped: grace.Dropped, As: "renamed"})
+	mustCommit(t, w, command.DropDatabase{Name: "renamed", Grace: grace})
+	mustCommit(t, w, command.PurgeDatabase{Name: "renamed", Dropped: grace.Dropped})
+	log, _ := w.v.ChangeLog()
+	mustCommit(t, w, command.EndErasure{Life: log.Erasures[0]})
+
+	mustCommit(t, w, command.NoteBlackout{Blackout: meta.Blackout{From: t0.Add(-time.Minute), Until: t0, Master: 1}})
+	mustCommit(t, w, command.SucceedDnode{Stale: w.v.Dnodes[1].UUID, Successor: id.UUID{0x22}})
+	w.commit(command.SucceedDnode{Stale: id.UUID{0x22}, Successor: id.UUID{0x23}}) // refused within a week
 	return w.commands
 }
 

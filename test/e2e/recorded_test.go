@@ -115,6 +115,10 @@ func readRecording(t *testing.T, archive string) {
 		return
 	}
 	checkLevel7State(t, dir)
+	if release == "0.8.0" {
+		return
+	}
+	checkLevel8State(t, dir)
 }
 
 var loopbackEndPoint = regexp.MustCompile(`127(?:\.\d+){3}:(\d{5})`)
@@ -226,6 +230,7 @@ func TestRecordCluster(t *testing.T) {
 	depot := recordLevel5State(t, dir)
 	cellar := recordLevel6State(t, dir)
 	dairy := recordLevel7State(t, dir)
+	brewery := recordLevel8State(t, dir)
 	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
@@ -233,7 +238,9 @@ func TestRecordCluster(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot, level6Data: cellar, level7Data: dairy}
+	machines := map[string]*process{
+		"arbitrator": arb, "a": a, "b": b, "ship": ship, level5Data: depot, level6Data: cellar, level7Data: dairy, level8Data: brewery,
+	}
 	for _, p := range machines {
 		p.StopWith(syscall.SIGKILL)
 	}

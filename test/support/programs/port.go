@@ -33,7 +33,7 @@ func FreePort(t testing.TB) int {
 }
 
 // recordedPorts has the lowest port of each recording in test/e2e/testdata. A recording has at most recordedPortSpan ports.
-var recordedPorts = []int{12030, 12944, 16368, 18592, 22792, 28592}
+var recordedPorts = []int{10104, 12030, 12944, 16368, 18592, 22792, 28592}
 
 const recordedPortSpan = 64
 
