@@ -44,8 +44,7 @@ func TestLeases(t *testing.T) {
 		cl.takeOver("kill", func(h string) { cl.signal(h, syscall.SIGKILL); cl.must(cl.Kill(h)) }, cl.Start)
 		cl.takeOver("freeze", func(h string) { cl.signal(h, syscall.SIGSTOP); cl.must(cl.Freeze(h)) },
 			func(h string) error { cl.signal(h, syscall.SIGCONT); return cl.Thaw(h) })
-		cl.takeOver("cut links", func(h string) { cl.cut([2]string{h, otherHost(h)}, [2]string{h, rig.Arbitrator}) },
-			func(string) error { return cl.Heal() })
+		cl.takeOver("cut links", cl.isolate, func(string) error { return cl.Heal() })
 		cl.takeOver("stop", func(h string) { cl.signal(h, syscall.SIGTERM); _, err := cl.Terminate(h); cl.must(err) }, cl.Start)
 		cl.takeOver("drain", func(h string) { cl.await("drain", func() bool { return cl.tool("drain", h) == nil }) },
 			func(h string) error {

@@ -16,6 +16,13 @@ func (cl *cluster) cut(pairs ...[2]string) {
 	}
 }
 
+// isolate cuts a host off from both other machines, but not from its clients. The arbitrator comes first. Otherwise a master
+// could continue with it between the two cuts, and the other host could then rightly not take over.
+func (cl *cluster) isolate(host string) {
+	cl.t.Helper()
+	cl.cut([2]string{host, rig.Arbitrator}, [2]string{host, otherHost(host)})
+}
+
 // holdFault keeps a fault in place for longer than two elections and two status reports.
 func holdFault() { time.Sleep(3 * time.Second) }
 
@@ -53,7 +60,7 @@ func TestHostCutOff(t *testing.T) {
 	cl := newCluster(t, rig.Options{})
 	master, other := cl.roles()
 	cl.write(master)
-	cl.cut([2]string{master, other}, [2]string{master, rig.Arbitrator})
+	cl.isolate(master)
 	cl.write(other)
 	cl.awaitRefusesAll(master, `"code":11,`, "cut off")
 	cl.write(other)
