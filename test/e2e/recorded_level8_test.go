@@ -21,8 +21,9 @@ const (
 	level8Share = "brewery.share"
 	level8Key   = "brewery.key"
 
-	breweryChanges  = "SELECT old_value, new_value, is_revert FROM change_log.plant ORDER BY ts"
-	recordedChanges = "10 20 false 20 10 true 10 30 false"
+	// A single host that was off for long doubts its clock, so a new record need not have the latest time.
+	breweryChanges  = "SELECT old_value, new_value, is_revert FROM change_log.plant ORDER BY is_revert, old_value, new_value"
+	recordedChanges = "10 20 false 10 30 false 20 10 true"
 	breweryTotal    = "SELECT total FROM plant.totals WHERE tank = 'north' LIMIT 1"
 	breweryEvents   = "south raised south acknowledged"
 )
