@@ -127,7 +127,7 @@ func (d definition) trials() (list []trial) {
 				if t.query != "" && !slices.ContainsFunc(list, func(o trial) bool { return o.query == t.query }) {
 					list = append(list, t)
 				}
-				return call.Name != "coalesce" && call.Name != "ifnull" // these say what a NULL means
+				return call.Name != "coalesce" && call.Name != "ifnull" // the author has handled a NULL within these
 			})
 		})
 	})

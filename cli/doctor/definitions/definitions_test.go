@@ -21,7 +21,7 @@ func TestDefinitionsThatMissData(t *testing.T) {
 		const hourly = " FROM d.pumps PARTITION BY tbname INTERVAL(1h)"
 		c.Exec(
 			"CREATE ALARM blind ON d.pumps WHEN CAST(volt AS DOUBLE) > 30 UNTIL CAST(volt AS DOUBLE) < 20",
-			"CREATE ALARM mended ON d.pumps WHEN CAST(REPLACE(volt, ' V', '') AS DOUBLE) > 30 OR CAST(plain AS INT) > 30",
+			"CREATE ALARM corrected ON d.pumps WHEN CAST(REPLACE(volt, ' V', '') AS DOUBLE) > 30 OR CAST(plain AS INT) > 30",
 			"CREATE ALARM silent ON d.pumps WHEN SILENT FOR 1h",
 			"CREATE STREAM blind INTO d.blind AS SELECT _wstart, MAX(CAST(parts AS TINYINT)) x"+hourly,
 			"CREATE STREAM everything INTO history.* AS SELECT _wstart, MAX(*) FROM d.* PARTITION BY tbname INTERVAL(1h)",
